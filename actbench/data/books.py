@@ -1,22 +1,21 @@
 """Downloads and checks the twenty public-domain books of the manual's results: `python -m actbench.data.books`."""
 
 import argparse
-import hashlib
 import signal
 import sys
 from http.client import HTTPException
 from pathlib import Path
 from urllib.parse import quote
-from urllib.request import urlopen
+
+from torch.hub import download_url_to_file
 
 from actbench.errors import ActbenchError, BadInput, Problem, say
 from actbench.files import user_path
 from actbench.messages import log
-from actbench.store.atomic import sha256, write_bytes
+from actbench.store.atomic import sha256
 
 SOURCE = "https://raw.githubusercontent.com/mlschmitt/classic-books-markdown/944882722e9a96fa6cf2739dc2ea757e101f412f"
 HASHES = Path(__file__).with_name("books.sha256")  # as sha256sum writes them
-TIMEOUT_S = 60
 
 
 def get_books(folder: Path) -> int:
@@ -36,22 +35,13 @@ def get_books(folder: Path) -> int:
         path = folder / name
         if not path.is_file():
             log.info(f"downloading {name}")
-            book = _download(f"{SOURCE}/{quote(name)}", digest)
             path.parent.mkdir(parents=True, exist_ok=True)
-            write_bytes(path, book)
+            url = f"{SOURCE}/{quote(name)}"
+            try:
+                download_url_to_file(url, str(path), hash_prefix=digest, progress=False)
+            except (OSError, HTTPException, RuntimeError) as error:  # the last is for a wrong hash
+                raise ActbenchError(f"{url}: cannot be downloaded: {error} (the same command resumes)") from None
     return len(hashes)
-
-
-def _download(url: str, digest: str) -> bytes:
-    try:
-        with urlopen(url, timeout=TIMEOUT_S) as response:
-            book: bytes = response.read()
-    except (OSError, HTTPException) as error:
-        reason = getattr(error, "reason", error)
-        raise ActbenchError(f"{url}: cannot be downloaded: {reason} (the same command resumes)") from None
-    if hashlib.sha256(book).hexdigest() != digest:
-        raise ActbenchError(f"{url}: the download has the wrong SHA-256, and was not kept")
-    return book
 
 
 def main(arguments: list[str]) -> int:

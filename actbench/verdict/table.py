@@ -48,6 +48,7 @@ PRECISIONS = ("precision", "dtype", "bf16", "fp16", "amp")
 DIVERGED = ("diverge", "nan")  # how a state begins
 CRASHED = ("crash", "fail", "error", "oom")
 UNFINISHED = ("killed", "running", "interrupted", "preempted", "cancel", "timeout")
+AGGREGATE_VARIANTS = ("total", "average", "overall")  # a spreadsheet's last row, which sums the seeds too
 ENOUGH_DECIMALS = 4  # more of them vanish in the noise between seeds
 
 
@@ -66,7 +67,7 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
         metrics = [*metrics, "loss"]  # beside a column such as val_ppl, this is the training loss
     metric = first_of([name_of(each, columns) for each in metrics], columns)
     if not metric:
-        raise no_metric(metrics[0], columns, f"{path}, whose first row must name the columns")
+        raise no_metric(metrics[0], columns, f"{path}, whose header must name the columns")
     naming = list(map(canonical, by.split(","))) if by else [_variant_column(list(rows.values()), baseline)]
     for name in naming:
         if name not in columns:
@@ -114,7 +115,7 @@ def _unify_spellings(runs: Sequence[LoggedRun]) -> None:
 
     def first_spelling(name: str) -> str:
         numbers = re.findall(r"(?:\B-)?\d+", unicodedata.normalize("NFKC", name).replace("_", " "))
-        return spellings.setdefault((folded(name), *numbers), name)
+        return spellings.setdefault((folded(name).rstrip("."), *numbers), name)
 
     for run in runs:
         run.variant = first_spelling(run.variant)
@@ -270,7 +271,7 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_colu
     run.is_finished = state == "finished"
     if state.startswith(DIVERGED + CRASHED):
         run.failure = "diverged" if state.startswith(DIVERGED) else "crashed"
-    if is_aggregate_row(seed, "" if seed else cell(NAMES)):
+    if is_aggregate_row(seed, "" if seed else cell(NAMES)) or canonical(run.variant) in AGGREGATE_VARIANTS:
         run.is_side_file, run.fault = True, SUMS_UP
     elif run.failure or state.startswith(UNFINISHED):
         run.fault = f"its state is '{state}'"

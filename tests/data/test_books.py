@@ -40,8 +40,8 @@ def test_a_failed_download_resumes(published, tmp_path, capsys):
 
 def test_a_download_with_another_hash_is_not_kept(published, tmp_path, capsys):
     (published / FIRST).write_text("Please log in.")
-    assert books.main([]) == 1 and "wrong SHA-256" in capsys.readouterr().err
-    assert not (tmp_path / "books").exists()
+    assert books.main([]) == 1 and "hash" in capsys.readouterr().err
+    assert not [path for path in (tmp_path / "books").rglob("*") if path.is_file()]
 
 
 @pytest.mark.slow

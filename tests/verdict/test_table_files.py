@@ -18,7 +18,7 @@ RUNS = [("silu", "0", 2.75), ("silu", "1", 2.5), ("other", "0", 2.25), ("other",
 def read(text, metric="val_loss", by=None):
     Path("runs.csv").write_text(text)
     _, runs = read_table(Path("runs.csv"), [metric], None, by)
-    return [(run.variant, run.seed, run.value) for run in runs]
+    return [(run.variant, run.seed, run.value) for run in runs if not run.fault]
 
 
 def column(metric, *cells):
@@ -31,7 +31,8 @@ SAME = {
     "title and semicolons": "Results\n\n" + f"{HEADER}{SILU}{OTHER}".replace(",", ";").replace(".", ","),
     "joined": f"{HEADER}{SILU}\ufeff{HEADER}{OTHER}",
     "joined in another order": f"{HEADER}{SILU}val_loss,seed,activation\n2.25,0,other\n2.125,1,other\n",
-    "spellings": f"{HEADER}silu,0,2.75\nSiLU,1,2.5\n{OTHER}",
+    "spellings": f"{HEADER}silu,0,2.75\nSiLU.,1,2.5\n{OTHER}",
+    "total": f"{HEADER}{SILU}{OTHER}Total,2,9.625\n",
     "seeds": f"{HEADER}silu,00,2.75\nsilu,1.0,2.5\nother,seed0,2.25\nother,001,2.125\n",
     "unused columns with one heading": f"note,note,{HEADER}"
     + "".join(f"a,b,{row}\n" for row in (SILU + OTHER).split()),

@@ -2,13 +2,16 @@
 
 import io
 import pickle
-import struct
-from collections import defaultdict
 from typing import Any, NoReturn
 
 from tokenizers import AddedToken, Regex, Tokenizer, decoders, models, normalizers
 
 from actbench.data.tokens.special_tokens import SpecialTokens
+
+# Values of the enums in sentencepiece_model.proto (google/sentencepiece).
+NORMAL, UNKNOWN, CONTROL, USER_DEFINED, BYTE = 1, 2, 3, 4, 6  # types of pieces
+UNIGRAM, BPE = 1, 2  # algorithms
+SPACE = "\N{LOWER ONE EIGHTH BLOCK}"
 
 
 class _DataUnpickler(pickle.Unpickler):
@@ -32,44 +35,29 @@ def from_meta(content: bytes) -> Tokenizer:
     return tokenizer
 
 
-# The numbers of fields and values in sentencepiece_model.proto (google/sentencepiece).
-PIECES, TRAINER, NORMALIZER = 1, 2, 3  # of the model
-TEXT, SCORE, TYPE = 1, 2, 3  # of a piece
-ALGORITHM, START_ID, END_ID, PADDING_ID = 3, 41, 42, 43  # of the trainer
-CHARACTER_MAP, ADDS_SPACE, JOINS_SPACES = 2, 3, 4  # of the normaliser
-NORMAL, UNKNOWN, CONTROL, USER_DEFINED, BYTE = 1, 2, 3, 4, 6  # types of pieces
-UNIGRAM, BPE = 1, 2  # algorithms
-SPACE = "\N{LOWER ONE EIGHTH BLOCK}"
-
-# The wire types of protocol buffers, which say how a field's value is stored.
-VARINT = 0
-WITH_LENGTH = 2
-FIXED_SIZES = {1: 8, 5: 4}  # in bytes
-
-Fields = defaultdict[int, list[Any]]
-
-
 def from_sentencepiece(content: bytes) -> tuple[Tokenizer, SpecialTokens]:
     """Returns the tokenizer of a SentencePiece model, BPE or unigram, and its special tokens. Raises ValueError."""
-    model = _fields(content)
-    pieces = [_fields(piece) for piece in model[PIECES]]
-    if not pieces:
-        raise ValueError("it is no SentencePiece model")
-    trainer, rules = _fields(_value(model, TRAINER, b"")), _fields(_value(model, NORMALIZER, b""))
-    tokens = [_value(piece, TEXT, b"").decode() for piece in pieces]
-    scores = [struct.unpack("<f", _value(piece, SCORE, bytes(4)))[0] for piece in pieces]
-    types = [_value(piece, TYPE, NORMAL) for piece in pieces]
+    from google.protobuf.message import DecodeError
+    from transformers.convert_slow_tokenizer import import_protobuf
 
-    tokenizer = Tokenizer(_model(_value(trainer, ALGORITHM, UNIGRAM), tokens, scores, types))
-    _set_spacing(tokenizer, rules)
+    try:
+        model = import_protobuf().ModelProto.FromString(content)
+    except DecodeError:
+        raise ValueError("it is no whole SentencePiece model") from None
+    if not model.pieces:
+        raise ValueError("it is no SentencePiece model")
+    tokens = [piece.piece for piece in model.pieces]
+    scores = [piece.score for piece in model.pieces]
+    types = [piece.type for piece in model.pieces]
+    trainer = model.trainer_spec
+
+    tokenizer = Tokenizer(_model(trainer.model_type, tokens, scores, types))
+    _set_spacing(tokenizer, model.normalizer_spec)
     for token, kind in zip(tokens, types, strict=True):
         if kind in (UNKNOWN, CONTROL, USER_DEFINED):
             tokenizer.add_tokens([AddedToken(token, special=kind != USER_DEFINED, normalized=False)])
     by_id = dict(enumerate(tokens))
-    start = by_id.get(_value(trainer, START_ID, 1))
-    end = by_id.get(_value(trainer, END_ID, 2))
-    padding = by_id.get(_value(trainer, PADDING_ID, -1))
-    return tokenizer, SpecialTokens(start, end, padding)
+    return tokenizer, SpecialTokens(by_id.get(trainer.bos_id), by_id.get(trainer.eos_id), by_id.get(trainer.pad_id))
 
 
 def _model(algorithm: int, tokens: list[str], scores: list[float], types: list[int]) -> models.Model:
@@ -90,47 +78,16 @@ def _model(algorithm: int, tokens: list[str], scores: list[float], types: list[i
     return models.BPE(ids, merges, unk_token=tokens[unknown], fuse_unk=True, byte_fallback=has_bytes)
 
 
-def _set_spacing(tokenizer: Tokenizer, rules: Fields) -> None:
+def _set_spacing(tokenizer: Tokenizer, rules: Any) -> None:
     """Sets how the tokenizer normalises a text and marks its spaces, and how it undoes that."""
     steps: list[normalizers.Normalizer] = []
-    if character_map := _value(rules, CHARACTER_MAP, b""):
-        steps.append(normalizers.Precompiled(character_map))
-    if _value(rules, JOINS_SPACES, True):
+    if rules.precompiled_charsmap:
+        steps.append(normalizers.Precompiled(rules.precompiled_charsmap))
+    if rules.remove_extra_whitespaces:
         steps += [normalizers.Replace(Regex(r"\A +| +\z"), ""), normalizers.Replace(Regex(" {2,}"), " ")]
     undo = [decoders.Replace(SPACE, " "), decoders.ByteFallback(), decoders.Fuse()]
-    if _value(rules, ADDS_SPACE, True):
+    if rules.add_dummy_prefix:
         steps.append(normalizers.Prepend(" "))
         undo.append(decoders.Strip(" ", left=1))
     tokenizer.normalizer = normalizers.Sequence([*steps, normalizers.Replace(" ", SPACE)])
     tokenizer.decoder = decoders.Sequence(undo)
-
-
-def _value(fields: Fields, number: int, default: Any) -> Any:
-    return fields[number][-1] if fields[number] else default
-
-
-def _fields(message: bytes) -> Fields:
-    """Parses one level of a protocol buffer: the values of each field, as integers or bytes. Raises ValueError."""
-    fields: Fields = defaultdict(list)
-    stream = io.BytesIO(message)
-    while stream.tell() < len(message):
-        number, wire_type = divmod(_varint(stream), 8)
-        if wire_type == VARINT:
-            fields[number].append(_varint(stream))
-            continue
-        size = _varint(stream) if wire_type == WITH_LENGTH else FIXED_SIZES.get(wire_type)
-        if size is None or stream.tell() + size > len(message):
-            raise ValueError("it is no whole SentencePiece model")
-        fields[number].append(stream.read(size))
-    return fields
-
-
-def _varint(stream: io.BytesIO) -> int:
-    """Reads an integer: seven bits a byte, the lowest first, and the eighth set in all but the last."""
-    value = shift = 0
-    while byte := stream.read(1):
-        value |= (byte[0] & 0x7F) << shift
-        shift += 7
-        if byte[0] < 0x80:
-            return value
-    raise ValueError("it is no whole SentencePiece model")

@@ -1,8 +1,8 @@
 """Fits a table into a width without losing a character of it, for the terminal and for LaTeX.
 
-Three things make room. Cells wrap between words, and text does so before numbers. The leading columns, which name a
-row, become a heading above the rows that share them. Columns that still do not fit follow in another panel beneath.
-Of the layouts that fit, the one with the fewest lines is taken; a line with the rest of a number counts twice.
+A table that is too wide goes through three steps, until it fits. Its cells wrap between words. Long leading columns,
+which name a row, become a heading above the rows that share them. The remaining columns follow in panels beneath.
+rich's tables would fold names and numbers instead, and take a hundred times as long.
 """
 
 import re
@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
-from itertools import compress, zip_longest
+from itertools import zip_longest
 from typing import NamedTuple
 
 from actbench.errors import plain
@@ -66,28 +66,25 @@ def headed_once(rows: Iterable[Row]) -> Iterator[Row]:
 
 
 def panels(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[bool] = ()) -> list[Panel]:
-    """Returns the shortest layout of the table in which no line has more than `width` characters."""
+    """Returns the table in one or more panels, in which no line has more than `width` characters."""
     clean = cache(lambda cell: plain(" ".join(cell.split())))  # most cells of a long table repeat
     lines = [list(map(clean, cells)) for cells in (headers, *rows)]
     numeric = list(numeric) or [False] * len(headers)
     columns = []
     for (title, *cells), is_numeric in zip(zip(*lines, strict=True), numeric, strict=True):
         columns.append(_Column(title, cells, is_numeric, width))
-    widths = [column.widest for column in columns]
-    if _total(widths) <= width:
-        head, *body = (Row([], [cells]) for cells in lines)
-        return [Panel(widths, numeric, head, body)]
+    if _total([column.narrow for column in columns]) <= width:
+        return [_panel([], columns, width, width)]
+
     n_names = _count_names(columns)
-    n_texts = numeric.index(True) if any(numeric) else 0
-    layouts = []
-    for n_lifted in range(max(n_names, n_texts) + 1):
-        lifted, names, others = columns[:n_lifted], columns[n_lifted:n_names], columns[max(n_lifted, n_names) :]
-        room = width - len(INDENT) if lifted else width
-        for tight in (False, True):
-            groups = _side_by_side(names, others, room, tight)
-            if groups:
-                layouts.append([_panel(lifted, group, room, width) for group in groups])
-    return min(layouts, key=lambda layout: sum(map(_cost, layout)))
+    longest_word = max(column.narrowest for column in columns[n_names:])
+    room_for_names = min(width // 4, width - len(INDENT + GAP) - longest_word)
+    n_lifted = 0
+    while n_lifted < n_names and _total([column.narrow for column in columns[n_lifted:n_names]]) > room_for_names:
+        n_lifted += 1
+    lifted, names, others = columns[:n_lifted], columns[n_lifted:n_names], columns[n_names:]
+    room = width - len(INDENT) if lifted else width
+    return [_panel(lifted, group, room, width) for group in _side_by_side(names, others, room)]
 
 
 def aligned(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[bool] = ()) -> Iterator[str]:
@@ -148,12 +145,6 @@ class _Column:
         return max(length if length <= room else max(1, room // 2 - len(GAP)) for length in lengths)
 
 
-def _cost(panel: Panel) -> int:
-    """Its lines, and once more those that continue a number, since they are hard to read."""
-    continued = [cells for row in panel.rows for cells in row.lines[1:]]
-    return panel.height(panel.rows) + sum(any(compress(cells, panel.numeric)) for cells in continued)
-
-
 def _count_names(columns: Sequence[_Column]) -> int:
     """The number of leading columns that it takes to tell the rows apart. Every panel repeats them."""
     for count in range(1, len(columns)):
@@ -163,19 +154,11 @@ def _count_names(columns: Sequence[_Column]) -> int:
     return len(columns) - 1
 
 
-def _side_by_side(names: list[_Column], others: list[_Column], room: int, tight: bool) -> list[list[_Column]]:
-    """Fills panels with the `others` from left to right. Returns none if one of them has no room beside the `names`."""
-
-    def fits(columns: Sequence[_Column]) -> bool:
-        if tight and len(columns) == 1:
-            return True
-        return _total([column.narrowest if tight else column.narrow for column in columns]) <= room
-
-    groups = [list(names)]
-    for column in others:
-        if not fits([*names, column]):
-            return []
-        if not fits([*groups[-1], column]):
+def _side_by_side(names: list[_Column], others: list[_Column], room: int) -> list[list[_Column]]:
+    """Fills panels with the `others` from left to right. Each panel begins with the `names`."""
+    groups = [[*names, others[0]]]
+    for column in others[1:]:
+        if _total([each.narrow for each in (*groups[-1], column)]) > room:
             groups.append(list(names))
         groups[-1].append(column)
     return groups
