@@ -1,4 +1,4 @@
-"""What all tests share: one thread, one token cache, no network, and a tiny recipe that trains in seconds."""
+"""What all tests share: one thread, one token cache, no network, no GPU, and a tiny recipe that trains in seconds."""
 
 import os
 
@@ -11,7 +11,6 @@ import json
 import signal
 import subprocess
 from functools import partial
-from multiprocessing import forkserver
 from pathlib import Path
 from unittest import mock
 
@@ -19,12 +18,17 @@ import numpy as np
 import pytest
 import yaml
 
-from support import forked
-from support.commands import COMMAND, checked
+from support.commands import COMMAND, checked, main_here
 from support.tiny import write_recipe
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # `make test &` has it ignored, by all that is started
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # as `nohup make test` has this one
+
+
+def pytest_configure(config):
+    """Hides NVIDIA's GPUs, except from `make test-gpu`. CUDA reads the variable once, so no fixture can do this."""
+    if config.option.markexpr != "gpu":
+        os.environ["CUDA_VISIBLE_DEVICES"] = ""
 
 
 @pytest.hookimpl(wrapper=True)
@@ -63,9 +67,7 @@ def _use_cache(cache_folder):
 
 @pytest.fixture
 def fork_server():
-    """It forks the suite's commands too. If actbench started it, they would lack their imports."""
-    forked.SERVER.set_forkserver_preload(forked.PRELOADED)
-    forkserver.ensure_running()
+    """Does nothing."""
 
 
 @pytest.fixture(scope="session")
@@ -124,10 +126,7 @@ def study_file(tmp_path):
 
 @pytest.fixture
 def installed(tmp_path):
-    """Runs the installed command in a fresh folder and a fresh process, as a user does; returns the finished process.
-
-    Slow where torch is needed. `actbench` is the same in a process that has its libraries already.
-    """
+    """Runs the installed command in a fresh folder and a new process, and returns the finished process."""
 
     def run(*arguments, timeout=250, check=None, **environment):
         words = [COMMAND, *map(str, arguments)]
@@ -139,16 +138,17 @@ def installed(tmp_path):
 
 
 @pytest.fixture
-def actbench(tmp_path, installed):
-    """Runs the command in a fresh folder, in a forked process (see forked.py), and returns the finished process.
+def actbench(request, tmp_path, installed):
+    """Like `installed`, but a quick test runs the command in its own process, which has imported torch already.
 
-    A variable that is given may be one that is read when Python or a library starts: then the process is a fresh one.
+    A variable that is given may be one that is read when Python or a library starts: then the process is a new one.
     """
+    has_time = request.node.get_closest_marker("slow") or request.node.get_closest_marker("gpu")
 
     def run(*arguments, timeout=250, check=None, **environment):
-        if environment:
+        if has_time or environment:
             return installed(*arguments, timeout=timeout, check=check, **environment)
-        return checked(forked.run([str(word) for word in arguments], tmp_path, timeout), check)
+        return checked(main_here(arguments, tmp_path), check)
 
     return run
 

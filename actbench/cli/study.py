@@ -127,6 +127,7 @@ def run(
     from actbench.study import load_study, plan_graph, run_study
     from actbench.study.launchers import open_launcher
     from actbench.study.launchers.local import LocalLauncher, default_jobs
+    from actbench.study.launchers.pool import idle
     from actbench.study.reading.remembered import remember
     from actbench.study.selection import select
 
@@ -135,9 +136,9 @@ def run(
     if jobs == 0:
         options["jobs"] = str(default_jobs([job.recipe for job in loaded.jobs]))
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
-    if isinstance(opened, LocalLauncher):
-        opened.prepare([job.recipe for job in loaded.jobs])
-    with each_warning_once():  # a follow-up repeats some of those of planning
+    with idle.keeping(), each_warning_once():  # a follow-up repeats some warnings of planning
+        if isinstance(opened, LocalLauncher):
+            opened.prepare([job.recipe for job in loaded.jobs])
         graph = plan_graph(loaded, study.runs)
         select(graph, only or ())  # a refused command must not replace the options of the last run
         remember(study.changes(), study.file, graph.folder)

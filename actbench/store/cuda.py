@@ -18,5 +18,5 @@ def has_cuda() -> bool:
     os.environ[ASK_NVML] = "0"
     works = torch.cuda.is_available()
     if works:
-        os.environ[ASK_NVML] = "1"  # a fork server inherits it, and must not start CUDA before it forks
+        os.environ[ASK_NVML] = "1"  # as Lightning has set it
     return works

@@ -208,8 +208,8 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
         yield key, "zero-shot evaluation needs a decoder, a model of family gpt", ""
     if not isinstance(follow_up, FinetuneFollowUp):
         return
-    if families - {"bert"}:
-        yield key, "only a BERT can be fine-tuned", ""
+    if follow_up.finetune.startswith("squad") and families - {"bert"}:
+        yield key, "fine-tuning on SQuAD needs a BERT", ""
     # A mode that needs coefficients skips the runs that have none. That is a mistake only if it skips them all.
     mode = follow_up.settings.tune
     if mode in WITHOUT_COEFFICIENTS and recipes and not any(expected_runs(follow_up, recipe) for recipe in recipes):

@@ -20,7 +20,6 @@ from actbench.training.plan import Plan, plan
 from actbench.training.runtime.machine import keep_freed_memory
 
 MAX_REASON = 2000  # characters
-AGAIN = "again"
 POLL_S = 1.0  # polling interval while another process holds a run
 
 
@@ -55,13 +54,6 @@ class TaskResult:
         if self.failure is None:
             return ""
         return f"{self.failure} ({self.where})" if self.where else self.failure
-
-    @classmethod
-    def of(cls, outcome: "TaskResult | str") -> "TaskResult":
-        """Also takes the released form, which a user's launcher or a waiting job may give: a reason, "" or "again"."""
-        if isinstance(outcome, TaskResult):
-            return outcome
-        return cls(again=True) if outcome == AGAIN else cls(outcome or None)
 
 
 def plan_run(recipe: Recipe, runs: Path, shares_code: bool = False) -> Plan | ImportPlan:

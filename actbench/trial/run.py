@@ -20,6 +20,7 @@ from actbench.report.tables.table import Table
 from actbench.study import launchers
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers.local import LocalLauncher
+from actbench.study.launchers.pool import idle
 from actbench.study.node import Node
 from actbench.study.pairing import on_one_text, warn_of_other_device
 from actbench.study.run import STOPPED, Outcome, run_study
@@ -105,7 +106,7 @@ def try_activations(
         options["jobs"] = str(jobs)
     machine = _machine(launcher, options, runs).fitted_to(trial.recipes)
 
-    with _without_calling_script(trial):
+    with _without_calling_script(trial), idle.keeping():  # every stage uses the same workers
         if trial.mode is LADDER:
             summary = _climb(trial, machine, on_progress)
         elif trial.mode.has_first_look:

@@ -213,17 +213,18 @@ import os, sys, torch
 from torch.distributed.tensor import Shard, distribute_module, distribute_tensor, init_device_mesh
 from actbench.activations import create
 
-child = os.fork()  # after the slow import of torch
-torch.distributed.init_process_group("gloo", f"file://{sys.argv[1]}", rank=0 if child else 1, world_size=2)
+torch.distributed.init_process_group("gloo", f"file://{sys.argv[1]}", rank=int(sys.argv[2]), world_size=2)
 mesh, x = init_device_mesh("cpu", (2,)), torch.linspace(-3, 2, 16).view(2, 8).requires_grad_()
 shard = distribute_tensor(x.detach(), mesh, [Shard(1)]).requires_grad_()
 y, expected = distribute_module(create("poly_norm", width=8), mesh)(shard), create("poly_norm")(x)
 (y.square().sum().full_tensor() + expected.square().sum()).backward()
 torch.testing.assert_close([y.full_tensor(), shard.grad.full_tensor()], [expected, x.grad])
-os._exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) if child else 0)
+torch.distributed.barrier()
+os._exit(0)
 """
 
 
 @pytest.mark.slow
 def test_poly_norm_normalises_a_dtensor_row_as_a_whole(tmp_path):
-    subprocess.run([sys.executable, "-c", TWO_RANKS, tmp_path / "rendezvous"], check=True, timeout=100)
+    ranks = [subprocess.Popen([sys.executable, "-c", TWO_RANKS, tmp_path / "rendezvous", rank]) for rank in "01"]
+    assert [rank.wait(100) for rank in ranks] == [0, 0]

@@ -14,14 +14,14 @@ import pytest
 from actbench import try_activations
 from actbench.config import load_recipe
 from actbench.store import Run
-from actbench.study.launchers import AGAIN, local, open_launcher, run_tasks, worker
-from actbench.study.tasks import Task, TaskResult
+from actbench.study.launchers import local, open_launcher, pool, run_tasks
+from actbench.study.tasks import Task
 from actbench.training.plan import plan
 from support.commands import COMMAND
 from support.faults import refusal
 from support.paths import ROOT
 
-pytestmark = pytest.mark.usefixtures("fork_server")
+AGAIN = "again"
 
 
 @pytest.fixture
@@ -74,9 +74,7 @@ def is_saved(run):
 
 
 def run_locally(task, runs):
-    launcher = local.LocalLauncher(runs, None)
-    launcher._context = multiprocessing.get_context("fork")  # a fork server of its own would import torch again
-    run_tasks(launcher, [task], lambda task, reason: [], "stopped")
+    run_tasks(local.LocalLauncher(runs, None), [task], lambda task, reason: [], "stopped")
 
 
 @pytest.mark.slow
@@ -87,7 +85,7 @@ def test_local_jobs_save_their_state_when_stopped_and_when_the_study_is_killed(t
     wait_for_progress(trained, launcher, launcher.submit(tasks))
     launcher.stop(signal.SIGTERM)
     assert all(map(is_saved, trained))
-    study = multiprocessing.get_context("forkserver").Process(target=run_locally, args=(tasks[0], runs))
+    study = multiprocessing.get_context("spawn").Process(target=run_locally, args=(tasks[0], runs))
     study.start()
     wait_for_progress(trained[:1])
     killed_at = time.time()
@@ -96,12 +94,13 @@ def test_local_jobs_save_their_state_when_stopped_and_when_the_study_is_killed(t
     assert (trained[0].folder / "checkpoints" / "last.ckpt").stat().st_mtime > killed_at - 0.1
 
 
+@pytest.mark.slow
 def test_a_local_job_that_dies_is_reported_with_its_signal_and_its_log(task, runs):
     launcher = open_launcher("local", runs, runs / "study", {"jobs": "2"})
     killed, refused, done = launcher.submit([task(), Task("other", ("other",), task().recipe), Task("nothing", ())])
     log = runs / "study" / "logs" / f"{killed.task.title}.log"
     wait_for(lambda: launcher.outcome(killed) or log.exists())
-    killed.process.kill()
+    killed.worker.process.kill()
     assert outcome(launcher, killed) == (
         f"the process ended with signal SIGKILL; out of memory? Use fewer --jobs, or batch.accumulate (see {log})"
     )
@@ -110,11 +109,10 @@ def test_a_local_job_that_dies_is_reported_with_its_signal_and_its_log(task, run
 
 @pytest.mark.slow
 def test_a_study_among_python_files_saves_its_runs_before_a_signal_to_its_group_ends_it(task, study_file, runs):
-    """Its TMPDIR is too long for a socket."""
     folder = runs.parent
-    (folder / "statistics.py").write_text("raise SystemExit('imported')")
-    (temporary := folder / ("t" * 100)).mkdir()
-    environment = {**os.environ, "TMPDIR": str(temporary), "PYTHONSAFEPATH": ""}
+    for name in ("statistics.py", "random.py", "signal.py"):
+        (folder / name).write_text("raise SystemExit('imported')")
+    environment = {**os.environ, "PYTHONSAFEPATH": ""}
     words = [COMMAND, "study", "run", study_file(experiments=[{"recipe": "gpt.yaml", "axes": {"seed": [0]}}])]
     study, run = subprocess.Popen(words, cwd=folder, env=environment, start_new_session=True), Run(runs / task().title)
     wait_for(lambda: study.poll() is not None or run.metrics())
@@ -126,17 +124,15 @@ def test_each_local_job_has_its_share_of_cores_and_gpus(tiny_recipe, runs, monke
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,5, 6,7")
     monkeypatch.setattr("torch.cuda.device_count", lambda: 3)
     monkeypatch.setattr("torch.get_num_threads", lambda: 9)
-    monkeypatch.setattr(worker, "use_threads", lambda threads: os.environ.update(THREADS=str(threads)))
-    monkeypatch.setattr(
-        worker, "perform", lambda *_: TaskResult("{THREADS} {CUDA_VISIBLE_DEVICES}".format_map(os.environ))
-    )
+    monkeypatch.setattr(pool.SPAWN, "Process", mock.Mock())
     launcher = local.LocalLauncher(runs, None, jobs=4)
-    launcher._context = multiprocessing.get_context("fork")  # so that the jobs have these patches
     two = load_recipe(tiny_recipe(), ["hardware.strategy=ddp", "hardware.devices=2"])
     jobs = launcher.submit([Task("a", ()), Task("b", (), two), Task("c", ()), Task("d", ())])
     for job in jobs:
         launcher._start(job)
-    assert [outcome(launcher, job) for job in jobs] == ["2 4", "2 5,6", "2 4", "2 5"]
+    variables = [call.kwargs["args"][1] for call in pool.SPAWN.Process.call_args_list]
+    assert [each["CUDA_VISIBLE_DEVICES"] for each in variables] == ["4", "5,6", "4", "5"]
+    assert {(each["OMP_NUM_THREADS"], each["TORCHINDUCTOR_COMPILE_THREADS"]) for each in variables} == {("2", "2")}
 
 
 def slurm_command(text):

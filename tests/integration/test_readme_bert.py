@@ -5,8 +5,7 @@ import re
 
 import pytest
 
-from support import forked
-from support.commands import checked
+from support.commands import checked, main_here
 from support.paths import ROOT, real_data
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -24,12 +23,12 @@ def folder(tmp_path_factory):
     """A working folder in which the README's recipe has been pre-trained."""
     folder = tmp_path_factory.mktemp("readme")
     (folder / "raf.yaml").write_text(re.search(r"```yaml\n(# raf\.yaml\n.*?)```", README, re.DOTALL)[1])
-    checked(forked.run(command("pretrain"), folder, 1000), 0)
+    checked(main_here(command("pretrain"), folder), 0)
     return folder
 
 
 def spearman(arguments, folder):
-    (result,) = json.loads(checked(forked.run([*arguments, "--json"], folder, 300), 0).stdout)["results"]
+    (result,) = json.loads(checked(main_here([*arguments, "--json"], folder), 0).stdout)["results"]
     return result["scores"]["dev"]["spearman"]
 
 

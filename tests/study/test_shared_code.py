@@ -1,4 +1,4 @@
-"""A local study compiles once for all seeds, rates and lengths, and each run is still as if it had trained alone."""
+"""A local study reuses its workers and their compiled code, and each run is still as if it had trained alone."""
 
 import multiprocessing
 import os
@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from unittest import mock
 
+import psutil
 import pytest
 import torch
 
@@ -17,15 +18,17 @@ from actbench.errors import Diverged
 from actbench.messages import log
 from actbench.store import Run
 from actbench.study import load_study
-from actbench.study.launchers import run_tasks
+from actbench.study.launchers import pool, run_tasks
 from actbench.study.launchers.local import LocalLauncher
-from actbench.study.launchers.shared_code import can_train_in_turn, code_key, keys_worth_sharing
+from actbench.study.launchers.shared_code import code_key, keys_worth_sharing, leaves_no_state, memory_group
 from actbench.study.scheduler import Scheduler
+from actbench.study.tasks import Task
 from actbench.training import plan
-from actbench.training.pretrain import Pretraining
+from actbench.training.loop import Loop
 from actbench.training.runtime import hardware
 from support.pretraining import results, train
-from support.studies import experiment, planned
+from support.studies import Here, experiment, finetuning, planned
+from support.workers import in_workers
 
 SMALL = {"model": {"n_layers": 1, "dropout": 0.0}, "budget": {"steps": 6}}
 COMPILED = {"compile": "always", "device": "cpu", "precision": "fp32"}
@@ -54,20 +57,24 @@ def mine(x):
 """
 
 
-@pytest.fixture
-def graphs(tmp_path, monkeypatch):
-    """Has torch trace its graphs and run them without C++. Returns a function that counts them, over all processes."""
-    record = tmp_path / "graphs"
-    record.touch()
-
+def count_graphs(record, patch=setattr):
     def backend(graph, inputs, **options):
         with record.open("a") as file:
             file.write("x")
         return graph
 
+    patch(torch, "compile", partial(torch.compile, backend=backend))
+    patch(hardware, "has_compiler", lambda device: True)
+
+
+@pytest.fixture
+def graphs(tmp_path, monkeypatch):
+    """Has torch trace its graphs and run them without C++. Returns a function that counts them, over all processes."""
+    record = tmp_path / "graphs"
+    record.touch()
     torch.compiler.reset()
-    monkeypatch.setattr(torch, "compile", partial(torch.compile, backend=backend))
-    monkeypatch.setattr(hardware, "has_compiler", lambda device: True)
+    count_graphs(record, monkeypatch.setattr)
+    in_workers(monkeypatch, partial(count_graphs, record))
     yield lambda: len(record.read_text())
     torch.compiler.reset()
 
@@ -77,9 +84,7 @@ def tasks_of(study, jobs=1):
 
 
 def launcher_for(study, jobs=1):
-    launcher = LocalLauncher(study.parent / "runs", None, jobs)
-    launcher._context = multiprocessing.get_context("fork")  # so that the jobs have this test's compiler
-    return launcher
+    return LocalLauncher(study.parent / "runs", None, jobs)
 
 
 def trained(study, jobs=1):
@@ -132,7 +137,7 @@ def test_neither_a_crash_nor_a_stop_costs_a_run(tiny_recipe, study_file, tmp_pat
         return launcher.outcome(job) or Run(tmp_path / "runs" / job.task.run_ids[0]).metrics()
 
     wait_until(lambda: has_begun(crashing))
-    crashing.process.kill()
+    crashing.worker.process.kill()
     assert wait_until(lambda: launcher.outcome(crashing)).failure is None
     wait_until(lambda: has_begun(stopped))
     launcher.stop(signal.SIGINT)
@@ -141,50 +146,117 @@ def test_neither_a_crash_nor_a_stop_costs_a_run(tiny_recipe, study_file, tmp_pat
     assert results(trained(study)[1].folder) == results(train(recipe, "seed=2", runs="alone").folder)
 
 
+def no_fault(training):
+    pass
+
+
+def plant_fault(record, fault):
+    run = Loop.run
+
+    def run_with_fault(self, stop):
+        with record.open("a") as file:
+            file.write(f"{self.recipe.seed} {os.getpid()}\n")
+        fault(self)
+        run(self, stop)
+
+    Loop.run = run_with_fault
+
+
 @pytest.fixture
 def attempts(tmp_path, monkeypatch):
-    """Calls `fault(run)` as each training begins. Returns a function that lists each one's seed and process."""
-    record, run = tmp_path / "attempts", Pretraining.run
+    """Has workers call `fault` as each training begins. Returns a function that lists each one's seed and process."""
+    record = tmp_path / "attempts"
 
-    def plant(fault):
-        def run_with_fault(self, stop):
-            with record.open("a") as file:
-                file.write(f"{self.recipe.seed} {os.getpid()}\n")
-            fault(self)
-            run(self, stop)
-
-        monkeypatch.setattr(Pretraining, "run", run_with_fault)
+    def plant(fault=no_fault):
+        in_workers(monkeypatch, partial(plant_fault, record, fault))
         return lambda: [tuple(map(int, line.split())) for line in record.read_text().splitlines()]
 
     return plant
 
 
-@pytest.mark.slow
-def test_a_run_that_fails_in_a_worker_is_done_alone_like_all_later_ones(
-    tiny_recipe, study_file, graphs, attempts, capsys
+def test_one_worker_does_unlike_tasks_and_each_has_the_bits_that_it_has_alone(
+    tiny_recipe, study_file, tmp_path, attempts
 ):
-    def fail_in_a_worker(training):
-        if hardware._keeps_code and training.recipe.seed > 1:
-            raise RuntimeError("no threads here")
+    tiny_recipe(budget={"steps": 2})
+    made = attempts()
+    study = study_file(experiments=[experiment(follow_ups=[finetuning(tmp_path, keep_weights=True)])])
+    before = set(multiprocessing.active_children())
+    run_tasks_of(study, launcher_for(study))
+    assert len(made()) == 4 and len({process for _, process in made()}) == 1
+    assert set(multiprocessing.active_children()) <= before
 
+    in_worker = {run.id: results(run.folder) for run in planned(study).finished()}
+    (tmp_path / "runs").rename(tmp_path / "earlier")
+    run_tasks_of(study, Here(tmp_path / "runs"), order=reversed)
+    assert {run.id: results(run.folder) for run in planned(study).finished()} == in_worker
+
+
+def run_tasks_of(study, launcher, order=list):
+    """Trains the study with its follow-ups, and writes no report."""
+    scheduler = Scheduler(planned(study), retry=False, jobs=1, on_progress=print)
+    run_tasks(launcher, list(order(scheduler.first_tasks())), scheduler.ended, "stopped")
+
+
+@pytest.mark.slow
+def test_no_task_follows_a_users_code_in_its_process(tiny_recipe, study_file, tmp_path, attempts):
+    (tmp_path / "mine.py").write_text("def mine(x):\n    return x.relu()\n")
+    tiny_recipe(budget={"steps": 2})
+    made = attempts()
+    activations = ["gelu", f"{tmp_path}/mine.py:mine", "relu"]
+    study = study_file(experiments=[experiment(activations=activations, follow_ups=[finetuning(tmp_path)])])
+    run_tasks_of(study, launcher_for(study))
+    processes = [process for _, process in made()]
+    assert [processes.index(process) for process in processes] == [0, 0, 2, 2, 2, 5]
+
+
+@pytest.mark.slow
+def test_launchers_share_workers_within_a_block(tiny_recipe, study_file, attempts):
+    """As the stages of `try` do."""
+    tiny_recipe(budget={"steps": 2})
+    made = attempts()
+    with pool.idle.keeping():
+        for activation in ("gelu", "relu"):
+            trained(study_file(baseline=activation, experiments=[experiment(activations=[activation])]))
+    (_, first), (_, second) = made()
+    assert first == second and not psutil.pid_exists(first)
+
+
+def test_only_small_models_or_equal_ones_share_a_process_and_so_its_peak_memory(tiny_recipe):
+    def group(*changes):
+        return memory_group(load_recipe(tiny_recipe(), changes))
+
+    assert group() == group("model.activation.name=raf", "model.n_layers=1")
+    large = "batch.sequences=4096"
+    assert group(large) == group(large, "seed=3")
+    assert len({group(), group(large), group(large, "model.activation.name=raf")}) == 3
+
+
+def fail_in_a_used_worker(earlier, training):
+    earlier.append(training.recipe.seed)
+    if len(earlier) > 1:
+        raise RuntimeError("no threads here")
+
+
+@pytest.mark.slow
+def test_a_run_that_fails_in_a_used_worker_is_done_in_a_new_one(tiny_recipe, study_file, graphs, attempts):
     recipe = tiny_recipe(**SMALL, hardware=COMPILED)
-    made = attempts(fail_in_a_worker)
-    runs = trained(study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2, 3, 4))]))
+    made = attempts(partial(fail_in_a_used_worker, []))
+    runs = trained(study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2))]))
     seeds, processes = zip(*made(), strict=True)
-    assert seeds == (1, 2, 2, 3, 4) and processes[0] == processes[1] and len(set(processes)) == 4
-    assert capsys.readouterr().err.count("process of its own: RuntimeError: no threads here") == 1
+    assert seeds == (1, 2, 2) and processes[0] == processes[1] != processes[2]
     assert results(runs[1].folder) == results(train(recipe, "seed=2", runs="alone").folder)
+
+
+def fail_first_seed(error, training):
+    if training.recipe.seed == 1:
+        raise error("its own fault")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("error", "seeds"), [(Diverged, (1, 2, 3)), (ValueError, (1, 1, 2, 3))])
 def test_a_run_that_is_at_fault_itself_still_fails(tiny_recipe, study_file, graphs, attempts, capsys, error, seeds):
-    def fail_first_seed(training):
-        if training.recipe.seed == 1:
-            raise error("its own fault")
-
     tiny_recipe(**SMALL, hardware=COMPILED)
-    made = attempts(fail_first_seed)
+    made = attempts(partial(fail_first_seed, error))
     runs = trained(study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2, 3))]))
     assert [run.manifest is not None for run in runs] == [False, True, True]
     made_seeds, processes = zip(*made(), strict=True)
@@ -203,18 +275,21 @@ def test_one_job_ends_a_model_before_it_keeps_code_for_the_next(tiny_recipe, stu
     assert capsys.readouterr().err.count("once for all its runs") == 2
 
 
-def test_a_run_with_a_logger_gets_a_process_of_its_own(tiny_recipe):
-    assert can_train_in_turn(load_recipe(tiny_recipe()))
-    assert not can_train_in_turn(load_recipe(tiny_recipe(), ["logging.trackio=true"]))
+@pytest.mark.parametrize(("changes", "is_clean"), [([], True), (["logging.trackio=true"], False)])
+def test_a_run_with_a_logger_is_its_workers_last(tiny_recipe, changes, is_clean):
+    recipe = load_recipe(tiny_recipe(), changes)
+    assert leaves_no_state(Task("a", (), recipe), recipe) == is_clean
 
 
-def test_a_warning_reaches_the_user_while_its_run_goes_on(tiny_recipe, study_file, tmp_path, graphs, attempts):
-    def warn_and_wait(training):
-        log.warning("this is slow")
-        wait_until((tmp_path / "heard").exists)
+def warn_and_wait(file, training):
+    log.warning("this is slow")
+    wait_until(file.exists)
 
+
+@pytest.mark.slow
+def test_a_warning_reaches_the_user_while_its_run_goes_on(tiny_recipe, study_file, tmp_path, attempts):
     tiny_recipe(**SMALL)
-    attempts(warn_and_wait)
+    attempts(partial(warn_and_wait, tmp_path / "heard"))
     study = study_file(experiments=[experiment(activations=["gelu"])])
     launcher = launcher_for(study)
     launcher.logs = tmp_path / "logs"
@@ -223,12 +298,13 @@ def test_a_warning_reaches_the_user_while_its_run_goes_on(tiny_recipe, study_fil
     assert (tmp_path / "heard").read_text() == "this is slow" and planned(study).finished()
 
 
+def stop_compiling(training):
+    if training.recipe.seed == 1:
+        training.compiler.fall_back("it is broken")
+
+
 @pytest.mark.slow
 def test_a_worker_whose_compiler_has_failed_trains_no_other_run(tiny_recipe, study_file, graphs, attempts):
-    def stop_compiling(training):
-        if training.recipe.seed == 1:
-            training.compiler.fall_back("it is broken")
-
     tiny_recipe(**SMALL, hardware=COMPILED)
     made = attempts(stop_compiling)
     runs = trained(study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2))]))
@@ -242,11 +318,16 @@ def test_another_shape_or_precision_is_other_code(tiny_recipe, change):
     assert code_key(load_recipe(file, [change])) != code_key(load_recipe(file))
 
 
+def prefer_bf16():
+    hardware.bf16_is_faster = lambda device: True
+
+
 @pytest.mark.slow
 def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, study_file, graphs, monkeypatch):
     monkeypatch.setattr(plan, "COMPILING_S", 8)
     monkeypatch.setattr(plan, "STEP_S", 1)  # so it takes three runs
     monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: True)
+    in_workers(monkeypatch, prefer_bf16)
     tiny_recipe(**SMALL, hardware={"compile": "auto", "device": "cpu"})
     two_seeds = study_file(experiments=[experiment(seeds=(1, 2))])
     assert not any(task.shares_code for task in tasks_of(two_seeds))
@@ -263,13 +344,16 @@ def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, st
     assert [task.shares_code for task in tasks_of(study)] == [True] * 2
 
 
-@pytest.mark.parametrize(("study", "jobs", "processes"), [("findings", 2, 1), ("findings", 1, 0), ("reproduce", 2, 0)])
-def test_the_compiler_is_readied_only_on_a_spare_core_and_for_compiled_runs(tmp_path, study, jobs, processes):
-    launcher = LocalLauncher(tmp_path, None, jobs)
-    launcher._context = mock.Mock()
-    with mock.patch("actbench.study.launchers.shared_code.has_compiler", return_value=True):
-        launcher.prepare([job.recipe for job in load_study(Path(study)).jobs])
-    assert launcher._context.Process.call_count == processes
+@pytest.mark.parametrize(
+    ("study", "jobs", "builds_headers"), [("findings", 2, [True]), ("findings", 1, []), ("reproduce", 2, [False])]
+)
+def test_a_worker_starts_early_on_a_spare_core_and_readies_the_compiler_for_compiled_runs(
+    tmp_path, monkeypatch, study, jobs, builds_headers
+):
+    monkeypatch.setattr(pool.SPAWN, "Process", mock.Mock())
+    monkeypatch.setattr("actbench.study.launchers.shared_code.has_compiler", lambda device: True)
+    LocalLauncher(tmp_path, None, jobs).prepare([job.recipe for job in load_study(Path(study)).jobs])
+    assert [call.kwargs["args"][-1] for call in pool.SPAWN.Process.call_args_list] == builds_headers
 
 
 @pytest.mark.parametrize(("device", "n_keys"), [("cpu", 2), ("cuda", 2), ("mps", 0)])
@@ -300,7 +384,7 @@ def test_real_kernels_give_a_worker_the_bits_of_a_run_alone(tiny_recipe, study_f
     recipe = tiny_recipe("gpt", model=model, hardware=COMPILED, optimizer={"activation": {"unfreeze_after": 2}})
     study = study_file(baseline="poly_relu", experiments=[{"recipe": "gpt.yaml", "axes": {"seed": [1, 2]}}])
     run = partial(installed, check=0, timeout=600, OMP_NUM_THREADS=threads)
-    assert "a process of its own" not in run("study", "run", study, "--jobs", 1).stderr
+    run("study", "run", study, "--jobs", 1)
     run("pretrain", "-r", recipe, "--set", "seed=2", "--runs", "alone")
     (alone,) = (tmp_path / "alone").glob("*-s2-*")
     assert results(tmp_path / "runs" / alone.name) == results(alone) and Run(alone).info["hardware"]["compiled"]

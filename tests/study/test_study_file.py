@@ -67,7 +67,7 @@ def test_a_meaningless_follow_up_is_refused(problems):
     ):
         text = problems(experiment(activations=["gelu"], follow_ups=[follow_up]))
         assert expected in text and "study.yaml:" in text and "experiments.0.follow_ups.0" in text
-    assert "only a BERT can be fine-tuned" in problems(experiment("gpt.yaml", follow_ups=[PROBES]))
+    assert "SQuAD needs a BERT" in problems(experiment("gpt.yaml", follow_ups=[{"finetune": "squad", "seeds": [0]}]))
 
 
 def test_missing_data_is_reported_at_its_follow_up(study_file, tmp_path):

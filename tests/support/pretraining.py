@@ -8,7 +8,7 @@ from actbench.config import load_recipe
 from actbench.errors import silent
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
-from support.forked import Forked
+from support.commands import Running
 
 
 def plan_run(recipe, *overrides, runs="runs", say=silent):
@@ -39,7 +39,7 @@ def results(folder):
 
 def started(recipe, runs, step, timeout=200):  # a slow machine compiles for more than a minute
     """The command's process, once its run has logged `step` and has a checkpoint."""
-    process, end = Forked(["pretrain", "-r", str(recipe), "--runs", str(runs)], runs.parent), time.time() + timeout
+    process, end = Running(["pretrain", "-r", recipe, "--runs", runs], runs.parent), time.time() + timeout
     while time.time() < end and process.poll() is None:
         for saved in runs.glob("*/checkpoints/last.ckpt"):
             lines = (saved.parents[1] / "metrics.jsonl").read_text().split("\n")

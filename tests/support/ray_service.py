@@ -32,6 +32,7 @@ def ray_cluster(folder):
         url = f"http://127.0.0.1:{nobody.getsockname()[1]}"
         settings = {"HOME": str(folder), "RAY_USAGE_STATS_ENABLED": "0", "RAY_USAGE_STATS_REPORT_URL": url}
         settings["RAY_worker_niceness"] = "0"  # at Ray's low priority, other tests leave its workers no time
+        settings["CUDA_VISIBLE_DEVICES"] = "0"  # Ray refuses a node with more GPUs than this names
         env, pipe = {**os.environ, **settings, "RAY_TMPDIR": "/tmp"}, subprocess.PIPE
         process = subprocess.Popen([sys.executable, __file__], stdin=pipe, stdout=pipe, stderr=log, text=True, env=env)
         answers = (line[2:].strip() for line in process.stdout if line.startswith("> "))  # Ray prints lines too

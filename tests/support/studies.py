@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 from actbench.study import open_study, run_study
-from actbench.study.tasks import perform
+from actbench.study.tasks import TaskResult, perform
 
 
 def experiment(recipe="bert.yaml", activations=("gelu", "raf"), seeds=(0,), **more):
@@ -55,7 +55,7 @@ class CopyingLauncher:
 
     def outcome(self, job):
         shutil.copytree(self.source / job, self.target / job)
-        return ""
+        return TaskResult()
 
 
 def planned(path):

@@ -142,7 +142,6 @@ def test_a_whitened_run_resumes_exactly(tiny_recipe, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("fork_server")
 @pytest.mark.parametrize(("family", "strategy"), [("bert", "ddp"), ("gpt", "fsdp")])
 def test_two_processes_whiten_as_one_does(tiny_recipe, family, strategy):
     sections = {"model": {"activation": {"name": "raf"}}, "optimizer": {"activation": BOTH}, "budget": {"steps": 3}}

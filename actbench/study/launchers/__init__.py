@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from actbench.config.reading.resolve import apply_overrides
 from actbench.config.reading.yaml_source import Source
 from actbench.errors import BadInput, Problem, nearest
-from actbench.study.tasks import AGAIN as AGAIN  # released here
+from actbench.study.launchers.pool import idle
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.runtime.signals import Signalled, interruptible
 
@@ -40,15 +40,14 @@ def run_tasks(
 
     Raises Interrupted with the message `stopped` after a signal, when all jobs have saved their state and ended.
     """
-    with interruptible(stopped):
+    with idle.keeping(), interruptible(stopped):
         try:
             jobs = dict(zip(launcher.submit(tasks), tasks, strict=True)) if tasks else {}
             while jobs:
                 for job in list(jobs):
-                    outcome = launcher.outcome(job)
-                    if outcome is not None:
+                    result = launcher.outcome(job)
+                    if result is not None:
                         task = jobs.pop(job)
-                        result = TaskResult.of(outcome)
                         following = [task] if result.again else ended(task, result)
                         if following:
                             jobs.update(zip(launcher.submit(following), following, strict=True))

@@ -126,7 +126,7 @@ class RayLauncher:
             return None
         self.active.discard(job)
         try:
-            return TaskResult.of(ray.get(job))
+            return ray.get(job)
         except ray.exceptions.RayError as error:
             return TaskResult(str(error).strip().splitlines()[-1])
 

@@ -1,21 +1,25 @@
-"""Which runs can share their compiled code, and whether compiling pays for them together.
+"""Which tasks can share a process or compiled code, and whether compiling pays for them together.
 
 Compiling a small model takes about as long as training it. But six seeds of one recipe compile to the same code. So a
-local study compiles once, in a worker that then trains those runs in turn (worker.py).
+local study compiles once, in a worker that then trains those runs in turn.
 """
 
 from collections.abc import Sequence
 
-from actbench.activations.registry import is_built_in
+from actbench.activations.registry import is_built_in, source_file
 from actbench.analysis.cohorts import grouped
 from actbench.config import Recipe
 from actbench.config.placement import coefficient_settings, placement
 from actbench.nn.size import with_gelu
+from actbench.study.follow_ups import FinetuneFollowUp
+from actbench.study.tasks import Task
 from actbench.training.plan import Plan, is_long_enough_to_compile
+from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import choose, has_compiler, is_tiny
 from actbench.training.runtime.loggers import enabled_loggers
 
 SECTIONS = {"model", "corpus", "tokenizer", "batch", "hardware"}  # of a recipe: these decide what a step computes
+SMALL_BYTES = 64 << 20
 
 
 def code_key(recipe: Recipe) -> str:
@@ -43,14 +47,28 @@ def compiles_tiny_models(recipes: Sequence[Recipe]) -> bool:
     return choose(tiny[0].hardware, tiny[0].model.d_model).device == "cpu"
 
 
-def can_train_in_turn(recipe: Recipe) -> bool:
-    """Whether a run of the recipe leaves nothing in its process that could change the next one.
+def leaves_no_state(task: Task, recipe: Recipe) -> bool:
+    """Whether a task on this recipe's model leaves nothing in its process that could change a later task.
 
-    A user's activation might, by a counter or a cache in its module. So each of its runs gets a new process, which
-    loads the code from torch's cache on disk. Loggers have such a state too: trackio keeps its first folder.
+    A user's activation might, by a counter in its module or by patching torch. So its task is a worker's last, and
+    loads its code from torch's cache on disk. Loggers have such state too: trackio keeps its first folder.
     """
-    is_shipped = all(is_built_in(spec.name) for spec in placement(recipe.model).values())
-    return is_shipped and not enabled_loggers(recipe.logging)
+    for name in {spec.name for spec in placement(recipe.model).values()}:
+        if source_file(name) or not is_built_in(name):
+            return False
+    if isinstance(task.follow_up, FinetuneFollowUp):
+        return not task.follow_up.settings.logger
+    return task.follow_up is not None or not enabled_loggers(recipe.logging)
+
+
+def memory_group(recipe: Recipe) -> str:
+    """Is equal for pre-trainings that may follow each other in a worker.
+
+    A run records the peak memory of its process, which cannot be reset. So only runs of the same size share one, or
+    runs whose tensors are small beside the libraries.
+    """
+    tensor_bytes = footprint.memory_bytes(recipe, "fp32", device="cpu") - footprint.PROCESS_BYTES
+    return "small" if tensor_bytes < SMALL_BYTES else code_key(recipe)
 
 
 def _can_share(plan: Plan) -> bool:

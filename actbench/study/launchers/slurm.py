@@ -33,7 +33,6 @@ from actbench.study.launchers.gpus import GpuRequest, gpus_in_sbatch
 from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import use_threads
 from actbench.training.runtime.machine import cores
-from actbench.training.runtime.processes import imports_from_working_folder
 
 SBATCH_OPTIONS = (  # submitit's options, with the same names as in sbatch
     "account", "comment", "constraint", "cpus_per_gpu", "cpus_per_task", "exclude", "gpus_per_node", "gpus_per_task",
@@ -102,13 +101,21 @@ def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
         cpus = values.setdefault("cpus_per_task", 1)
         values["srun_args"] = [f"--cpus-per-task={cpus}", *(options.srun_args or [])]  # since 22.05 not inherited
     try:
-        python = shlex.join([sys.executable, *([] if imports_from_working_folder() else ["-P"])])
+        python = shlex.join([sys.executable, *([] if _imports_from_working_folder() else ["-P"])])
         executor = SlurmExecutor(folder.resolve() / "slurm", max_num_timeout=options.max_num_timeout, python=python)
     except RuntimeError:
         raise BadInput(Problem("no Slurm on this machine: there is no srun", "--launcher slurm")) from None
     executor.update_parameters(**values, job_name=f"actbench-{folder.name}")
     gpus = gpus_in_sbatch(values | values["additional_parameters"])
     return SlurmLauncher(runs.resolve(), executor, options.keep_jobs, gpus)
+
+
+def _imports_from_working_folder() -> bool:
+    """Whether this process imports from the working folder, as under `python -m`.
+
+    If it does not, its jobs must not either: a user's statistics.py may lie there.
+    """
+    return not {"", str(Path.cwd())}.isdisjoint(sys.path)
 
 
 class Work(Checkpointable):
@@ -209,7 +216,7 @@ class SlurmLauncher:
         paths = self._paths(job)
         if paths.result_pickle.exists():
             outcome, value = pickle_load(paths.result_pickle)  # what the job returned, or else its traceback
-            result = TaskResult.of(value) if outcome == "success" else TaskResult(value.strip().splitlines()[-1])
+            result = value if outcome == "success" else TaskResult(value.strip().splitlines()[-1])
         else:
             if time.monotonic() > self._polled_at + POLL_S:
                 self._poll()

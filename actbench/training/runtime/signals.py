@@ -92,7 +92,7 @@ def leave_signals_to_parent() -> None:
     When the parent ends, this process gets SIGTERM, too: it saves its state and stops.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)  # the fork server blocks them
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)  # they were blocked while it started
     threading.Thread(target=_end_with_parent, daemon=True).start()
 
 

@@ -130,7 +130,6 @@ def train_with_a_failing_compiler(recipe, where):
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("fork_server")
 @pytest.mark.parametrize(("strategy", "where"), [("ddp", "backward"), ("fsdp", "backward"), ("fsdp", "forward")])
 def test_several_processes_train_on_together(tiny_recipe, tmp_path, capfd, strategy, where):
     two = {"compile": "auto", "device": "cpu", "precision": "fp32", "strategy": strategy, "devices": 2}

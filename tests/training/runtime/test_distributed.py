@@ -6,6 +6,7 @@ import signal
 import socket
 import time
 from functools import partial
+from queue import SimpleQueue
 
 import pytest
 from torch import nn
@@ -17,12 +18,10 @@ from actbench.training.pretrain import Pretraining
 from actbench.training.runtime import processes
 from actbench.training.runtime.distributed import launch_variables
 from actbench.training.runtime.hardware import Hardware
+from support.commands import Running
 from support.faults import refusal
-from support.forked import Forked
 from support.pretraining import plan_run, results, the_run, train
 from support.studies import planned
-
-pytestmark = pytest.mark.usefixtures("fork_server")
 
 TWO = Hardware("cpu", "fp32", compiled=False, threads=2, strategy="ddp", devices=2)
 ALONE = ["hardware.strategy=single", "hardware.devices=1"]
@@ -126,7 +125,7 @@ def test_processes_that_a_cluster_started_train_together(tiny_recipe, tmp_path, 
             with monkeypatch.context() as patched:
                 for name, value in started(rank, port).items():
                     patched.setenv(name, value)
-                ranks.append(Forked(["pretrain", "-r", str(recipe), "--json", *options], tmp_path))
+                ranks.append(Running(["pretrain", "-r", recipe, "--json", *options], tmp_path))
         outputs = [process.communicate(timeout=100) for process in ranks]
         assert [process.wait() for process in ranks] == [code, code], outputs
         return outputs
@@ -146,10 +145,10 @@ def test_processes_that_a_cluster_started_train_together(tiny_recipe, tmp_path, 
 def end_the_first_process(way):
     """The second process hangs."""
     if os.environ["LOCAL_RANK"] == "1":
-        signal.signal(signal.SIGTERM, signal.SIG_IGN if way == "kill" else signal.SIG_DFL)
-    elif way == "error":
+        time.sleep(1000)
+    if way == "error":
         raise MemoryError
-    elif way == "kill":
+    if way == "kill":
         signal.raise_signal(signal.SIGKILL)
     else:
         os.kill(int(os.environ["COMMAND_PID"]), signal.SIGTERM)
@@ -162,14 +161,16 @@ def end_the_first_process(way):
     [("error", RunFailed, "MemoryError"), ("kill", RunFailed, "SIGKILL"), ("signal", Interrupted, "--resume")],
 )
 def test_all_processes_end_together_and_the_cause_is_reported(monkeypatch, way, error, message):
-    monkeypatch.setattr(processes, "GRACE_S", 0.1)
     monkeypatch.setenv("COMMAND_PID", str(os.getpid()))
     with pytest.raises(error, match=message):
         processes.spawn(TWO, partial(end_the_first_process, way))
 
 
 def test_an_error_of_actbench_is_preferred_to_what_followed_from_it():
-    error = processes._error([], [(0, "connection closed"), (2, "bad key")])
+    reports = SimpleQueue()
+    reports.put((0, "connection closed"))
+    reports.put((2, "bad key"))
+    error = processes._error(None, reports)
     assert isinstance(error, BadInput) and str(error) == "bad key"
 
 

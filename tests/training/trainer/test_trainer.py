@@ -169,14 +169,14 @@ def test_a_step_that_is_not_finite_is_not_taken(file):
 @pytest.mark.slow
 @mock.patch.dict(os.environ)  # Lightning leaves its port there
 def test_two_processes_share_each_batch(tiny_recipe):
-    """A BERT, because DDP must not wait for the gradient of its pooler. Forked processes save the imports."""
+    """A BERT, because DDP must not wait for the gradient of its pooler."""
     file = tiny_recipe("bert", **ALL_ON)
     run = train(file)
 
     def in_two(*changes):
         os.environ.pop("MASTER_PORT", None)
         recipe = load_recipe(file, changes)
-        trainer = Trainer(strategy="ddp_fork", devices=2, **QUIET)
+        trainer = Trainer(strategy="ddp_spawn", devices=2, **QUIET)
         trainer.fit(PretrainingModule(recipe), PretrainingData(recipe))
         return trainer.callback_metrics
 
