@@ -22,7 +22,7 @@ from actbench.data.tasks.glue import load_glue
 from actbench.data.tokens import packing
 from actbench.errors import BadInput
 from actbench.messages import log
-from actbench.training.runtime.hardware import cpu_has
+from actbench.nn.matmul import cpu_has
 
 ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("sides", "hugging_face", "plain_loop"))
 UNITS = {"pretrain": "tokens", "finetune": "examples", "pack": "MB"}

@@ -8,7 +8,7 @@ import sys
 import sysconfig
 import time
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
 from importlib.util import find_spec
 from pathlib import Path
@@ -24,12 +24,14 @@ from actbench.nn.bert import Bert, Finetuned
 from actbench.nn.block import Block
 from actbench.nn.gpt import Gpt
 from actbench.nn.loss import CrossEntropyChunk
+from actbench.nn.matmul import cpu_has, fastest_fp32_matmul
 from actbench.store.cuda import has_cuda
 from actbench.store.schema import HardwareRecord
 
 # Reduction order must not depend on kernel autotuning: another process could pick a different kernel, and a resumed
 # run would not be bit-identical.
 COMPILER: dict[str, Any] = {"deterministic": True}
+COMPILER_THREADS = "TORCHINDUCTOR_COMPILE_THREADS"
 # For a tiny model on a CPU. Together they take a twentieth off the step of femto/bert-findings on a Xeon.
 TINY_COMPILER: dict[str, Any] = {
     "size_asserts": False,  # checks of the compiler's own tensors, in Python and in every step
@@ -93,16 +95,15 @@ class Hardware:
 
     @contextmanager
     def algorithms(self) -> Iterator[None]:
-        """Restricts torch to deterministic algorithms, if the run asks for that."""
-        if not self.deterministic or torch.are_deterministic_algorithms_enabled():
+        """Chooses the run's kernels: the fastest matrix products, and deterministic ones only if it asks for that."""
+        with ExitStack() as settings:
+            if self.device == "cpu":
+                settings.enter_context(fastest_fp32_matmul())
+            if self.deterministic and not torch.are_deterministic_algorithms_enabled():
+                os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # cuBLAS needs it to be deterministic
+                torch.use_deterministic_algorithms(True)
+                settings.callback(torch.use_deterministic_algorithms, False)
             yield
-            return
-        os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # cuBLAS needs it to be deterministic
-        torch.use_deterministic_algorithms(True)
-        try:
-            yield
-        finally:
-            torch.use_deterministic_algorithms(False)
 
 
 def choose(section: HardwareSection, width: int | None = None, *, compile_key: str = "hardware.compile") -> Hardware:
@@ -151,11 +152,6 @@ def bf16_is_faster(device: str) -> bool:
     return False
 
 
-def cpu_has(capability: str) -> bool:
-    """Whether the processor has an extension such as "amx_bf16". False if this version of torch cannot tell."""
-    return hasattr(torch.cpu, "get_capabilities") and bool(torch.cpu.get_capabilities().get(capability))
-
-
 def has_compiler(device: str) -> bool:
     """Whether torch can compile: it needs a C++ compiler for the CPU, triton and a C compiler for CUDA."""
     if device == "cuda":
@@ -199,7 +195,7 @@ def is_tiny(recipe: Recipe) -> bool:
 
 def build_compiler_headers() -> None:
     """Fills the compiler's cache with the headers that every tiny model needs. The first time takes half a minute."""
-    torch.compile(lambda x: x + 1, options=COMPILER | TINY_COMPILER)(torch.zeros(TINY_WIDTH))
+    torch.compile(lambda x: x + 1, options=compiler_options() | TINY_COMPILER)(torch.zeros(TINY_WIDTH))
 
 
 def compile_blocks(model: Bert | Gpt) -> None:
@@ -213,7 +209,7 @@ def compile_blocks(model: Bert | Gpt) -> None:
 
 def compile_module(module: nn.Module) -> None:
     """Compiles a module in place for static shapes. Training and benchmarks both compile through this function."""
-    module.compile(dynamic=False, options=COMPILER)
+    module.compile(dynamic=False, options=compiler_options())
 
 
 def compile_for_any_shape(encoder: Bert) -> None:
@@ -267,7 +263,18 @@ def reset_compiler(n_layers: int) -> None:
 
 
 def _compile_method(module: nn.Module, method: str, *, dynamic: bool, **options: Any) -> None:
-    setattr(module, method, torch.compile(getattr(module, method), dynamic=dynamic, options=COMPILER | options))
+    compiled = torch.compile(getattr(module, method), dynamic=dynamic, options=compiler_options() | options)
+    setattr(module, method, compiled)
+
+
+def compiler_options() -> dict[str, Any]:
+    """The options of every `torch.compile`, with the number of compiler processes that `use_threads` has set.
+
+    The compiler reads that variable when it is imported, which may be before a job learns its share of the cores.
+    """
+    if COMPILER_THREADS in os.environ:
+        return COMPILER | {"compile_threads": int(os.environ[COMPILER_THREADS])}
+    return COMPILER
 
 
 def seed_generators(seed: int, device: torch.device) -> None:
@@ -290,7 +297,7 @@ def now(device: str) -> float:
 
 def use_threads(n: int) -> None:
     """Sets this process's thread count to `n` for torch, compiled kernels, the compiler and the tokenizer."""
-    for variable in ("OMP_NUM_THREADS", "RAYON_NUM_THREADS", "TORCHINDUCTOR_COMPILE_THREADS"):
+    for variable in ("OMP_NUM_THREADS", "RAYON_NUM_THREADS", COMPILER_THREADS):
         os.environ[variable] = str(n)
     torch.set_num_threads(n)
 

@@ -284,3 +284,12 @@ def test_a_space_in_the_path_of_torch_is_named_where_linking_fails(monkeypatch):
     monkeypatch.setattr(torch, "__file__", "/home/My Projects/torch/__init__.py")
     assert "a space in the path '/home/My Projects/torch'" in hardware.compiler_error(linking)
     assert hardware.compiler_error(RuntimeError("main.cpp:3: error: no such type")) == "error: no such type"
+
+
+def test_the_compiler_gets_no_more_processes_than_the_job_has_cores(monkeypatch):
+    """torch reads its variable when the compiler is imported, which may be before a job learns its share."""
+    options = {}
+    monkeypatch.setattr(torch.nn.Module, "compile", lambda module, **arguments: options.update(arguments["options"]))
+    monkeypatch.setenv(hardware.COMPILER_THREADS, "3")
+    hardware.compile_module(torch.nn.GELU())
+    assert options["compile_threads"] == 3

@@ -1,0 +1,60 @@
+"""Chooses the library that multiplies fp32 matrices on a CPU.
+
+torch uses Intel's MKL, which runs at half speed on AMD's Zen 4 and 5. torch also contains oneDNN, which does not. The
+setting `fp32_precision = "bf16"` sends the products there, and *allows* oneDNN to round their inputs to bf16. oneDNN
+does so on processors with AMX, and keeps fp32 on these.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache
+from typing import Any
+
+import torch
+
+MAX_ERROR = 1e-4  # of the test product against float64. fp32 is off by about 1e-5 there, and bf16 by 0.1
+
+
+@contextmanager
+def fastest_fp32_matmul() -> Iterator[None]:
+    """Multiplies the body's fp32 matrices with oneDNN, where that is faster than MKL and as accurate.
+
+    The choice depends on the processor and the libraries, and never on a timing: a resumed run needs the same kernels.
+    """
+    if _onednn_is_faster() and _onednn_keeps_fp32():
+        with _onednn():
+            yield
+    else:
+        yield
+
+
+def cpu_has(capability: str) -> bool:
+    """Whether the processor has an extension such as "amx_bf16". False if this version of torch cannot tell."""
+    return hasattr(torch.cpu, "get_capabilities") and bool(torch.cpu.get_capabilities().get(capability))
+
+
+def _onednn_is_faster() -> bool:
+    """Whether the processor is a Zen 4 or a later one: only AMD's have SSE4a."""
+    return cpu_has("sse4a") and cpu_has("avx512_bf16") and not cpu_has("amx_bf16")
+
+
+@cache
+def _onednn_keeps_fp32() -> bool:
+    """Holds one product against float64, since a later oneDNN may use its permission to round."""
+    generator = torch.Generator().manual_seed(0)
+    left, right = torch.randn(2, 128, 128, generator=generator, dtype=torch.float32, device="cpu")
+    with _onednn(), torch.autocast("cpu", enabled=False):
+        product = left @ right
+    error = product.double() - left.double() @ right.double()
+    return float(error.abs().max()) < MAX_ERROR
+
+
+@contextmanager
+def _onednn() -> Iterator[None]:
+    settings: Any = torch.backends.mkldnn.matmul  # type: ignore[attr-defined]
+    before = settings.fp32_precision
+    settings.fp32_precision = "bf16"
+    try:
+        yield
+    finally:
+        settings.fp32_precision = before
