@@ -113,7 +113,10 @@ RECIPES = ("recipe check bert.yaml", "recipe show bert.yaml", "pretrain --recipe
 COMMANDS = {
     "a list": ({"torch", "numpy", "yaml", "rich", "actbench.config"}, ("runs list --where seed=0",)),
     "without torch": (TORCH | {"matplotlib", "scipy", "datasets"}, (*STORE, "runs rm B --yes")),
-    "without Lightning": (LIGHTNING | {"datasets"}, (*RECIPES, "activations list", "activations show raf", *FIGURES)),
+    "without Lightning": (
+        LIGHTNING | {"datasets", "torch._dynamo"},
+        (*RECIPES, "activations list", "activations show raf", *FIGURES),
+    ),
 }
 CODE = """
 import json, sys

@@ -7,9 +7,9 @@ I inputs and O outputs of a linear layer.
 """
 
 import copy
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
-from typing import Any
+from typing import Any, TypeVar
 
 import torch
 from torch import Tensor, nn
@@ -23,6 +23,7 @@ from actbench.nn.attention import ROWS
 from actbench.nn.moe.router import Router
 from actbench.nn.recompute import activate
 
+Function = TypeVar("Function", bound=Callable[..., Any])
 ALIGNMENT = 16  # torch's grouped matmul needs each row's size in bytes to be a multiple of this
 MIN_CAPABILITY = (8, 0)  # and a GPU of this compute capability: an A100, an RTX 30 or a newer one
 
@@ -50,7 +51,9 @@ class MixtureOfExperts(nn.Module):
         """(..., D) -> (..., D), summed in fp32."""
         tokens = x.reshape(-1, x.shape[-1])
         _, experts, weights = self.router(tokens)
-        order, places, ends = (_sorted_eagerly if x.is_cuda else _sorted)(experts, self.router.out_features)
+        # On a GPU, torch 2.11 computes wrong gradients if the sort is compiled with the rest of the block.
+        sort = _uncompiled(_sorted) if x.is_cuda else _sorted
+        order, places, ends = sort(experts, self.router.out_features)
         rows = _Permute.apply(tokens.repeat_interleave(self.router.top_k, dim=0), order, places)
         inputs = [layer(rows, ends) for layer in (self.gate, self.up) if layer is not None]
         if isinstance(self.activation, ExpertActivations):
@@ -68,9 +71,12 @@ class ExpertActivations(nn.Module):
         super().__init__()
         self.experts = nn.ModuleList(experts)
 
-    @torch.compiler.disable  # the number of an expert's rows changes with every batch
     def forward(self, ends: Tensor, *inputs: Tensor) -> Tensor:
         """(R, F) -> (R, F); expert e's rows end before `ends[e]`."""
+        # The number of an expert's rows changes with every batch, and each number would be compiled anew.
+        return _uncompiled(self._by_expert)(ends, *inputs)
+
+    def _by_expert(self, ends: Tensor, *inputs: Tensor) -> Tensor:
         sizes = ends.diff(prepend=ends.new_zeros(1)).tolist()
         parts = zip(*(x.split(sizes) for x in inputs), strict=True)
         return torch.cat([expert(*part) for expert, part in zip(self.experts, parts, strict=True)])
@@ -87,8 +93,12 @@ def _sorted(experts: Tensor, n_experts: int) -> tuple[Tensor, Tensor, Tensor]:
     return order, places, ends
 
 
-# On a GPU, torch 2.11 computes wrong gradients if the sort is compiled with the rest of the block.
-_sorted_eagerly = torch.compiler.disable(_sorted)
+def _uncompiled(function: Function) -> Function:
+    """The function, kept out of the graph that is being compiled.
+
+    As a decorator, `torch.compiler.disable` would import the compiler into every command, which takes a second.
+    """
+    return torch.compiler.disable(function) if torch.compiler.is_compiling() else function
 
 
 class _Permute(torch.autograd.Function):
