@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import chain, pairwise
 from pathlib import Path
 
+from actbench import messages
 from actbench.analysis.cohorts import grouped
 from actbench.errors import MAX_NAMES, BadInput, Problem, did_you_mean
 from actbench.verdict.curves import Log
@@ -33,6 +34,7 @@ FINAL_RESULTS = ("eval_results.json", "all_results.json")  # of the Trainer's ev
 COPIES_OF_HISTORY = ("runs", "wandb", "last-checkpoint")  # folders beside the Trainer's state
 ROUNDING = 5.1e-5  # of a value that is printed with four decimals
 FINE_DIGIT = 50  # values that differ by this many units of their last digit seldom hit their mean by chance
+PROGRESS_EVERY = 250_000  # entries of one log, which take a few seconds to read
 KEPT_NAMES = 25 * MAX_NAMES  # for a hint; a model's samples would add names without end
 
 _LOG_NAME = re.compile(r"([^.]+|.*\.(txt|log|out|err|jsonl?|csv|tsv|o?\d+|tfevents.*))(\.gz|\.zst)?", re.IGNORECASE)
@@ -135,7 +137,9 @@ def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) ->
         if settings.is_file():
             seeds = (entry.numbers["seed"] for entry in read_entries(settings) if "seed" in entry.numbers)
             log.seed = next(map("{:.0f}".format, seeds), None)
-        for entry in chain.from_iterable(map(read_entries, paths)):
+        for number, entry in enumerate(chain.from_iterable(map(read_entries, paths)), start=1):
+            if number % PROGRESS_EVERY == 0:
+                messages.log.info(f"reading {path}: {number:,} entries so far")
             log.add(entry)
             for name, value in entry.numbers.items():
                 if value % 1 and len(names) < KEPT_NAMES * (1 + is_held_out(name)):
