@@ -24,6 +24,7 @@ from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.nn.moe.router import with_router_losses
 from actbench.store.cuda import has_cuda
+from actbench.training.optimization.muon import muon_dtype
 from actbench.training.optimization.optimizer import make_optimizer, unfreeze
 from actbench.training.plan import plan
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_training, now
@@ -102,7 +103,7 @@ class TrainingStep:
         self.model = build(recipe.model, vocabulary, recipe.batch.length, recipe.seed).to(hardware.device)
         self.model.recompute = recipe.hardware.checkpoint_activations
         use_fused_dropout(self.model, hardware.fused_dropout)
-        self.optimizer = make_optimizer(self.model, recipe.optimizer)
+        self.optimizer = make_optimizer(self.model, recipe.optimizer, muon_dtype(hardware.device, hardware.precision))
         unfreeze(self.optimizer, step=max(group["unfreeze_after"] or 0 for group in self.optimizer.param_groups))
         if hardware.compiled:
             compile_for_training(self.model, recipe, hardware)

@@ -27,6 +27,7 @@ from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
 from actbench.training.divergence import watch_finite
 from actbench.training.module import RecipeModule
+from actbench.training.optimization.muon import muon_dtype
 from actbench.training.runtime.compiler_guard import CompilerGuard
 from actbench.training.runtime.distributed import average_unsharded_gradients
 from actbench.training.runtime.hardware import Hardware
@@ -62,11 +63,12 @@ class Loop(ABC):
         if hardware.strategy != "fsdp":  # FSDP moves a block at a time: the whole model may not fit
             module.to(fabric.device)
         self.compiler = CompilerGuard(module, fabric, hardware, self.compile_key)
+        module.muon_dtype = muon_dtype(hardware.device, hardware.precision)
         self.optimizer = module.configure_optimizers()
         # The weights whose gradients are sparse, which AdamW does not take. Only fine-tuning has one.
         self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
         self.step, self.seconds = 0, 0.0  # of training, without validation
-        self.start_up = 0.0  # seconds of each process's first step, which compiles; excluded from the budget
+        self.start_up = 0.0  # seconds of a process's first step and of steps that compile; not part of the budget
         # None unless a validation is due. Then it has the gradients of the activations' coefficients, for its record.
         self.pending_validation: Gradients | None = None
 
@@ -136,7 +138,7 @@ class Loop(ABC):
         self._validate_if_pending(stop)
         first_step = self.step + 1
         while self.progress < 1:
-            began = time.perf_counter()
+            began, n_compilations = time.perf_counter(), self.compiler.n_compilations
             batches = self.fabric.to_device(self.micro_batches(self.step))
             module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets the rates
             self.compute_gradients(batches)  # by `forward_backward`
@@ -146,7 +148,8 @@ class Loop(ABC):
                 self._fail_step(batches)
             module.take_step(optimizer)
             self.step += 1
-            signal = self._end_step(began, stop, is_first=self.step == first_step)
+            is_start_up = self.step == first_step or self.compiler.n_compilations > n_compilations
+            signal = self._end_step(began, stop, is_start_up=is_start_up)
 
             if self._due(recipe.logging.every_steps):
                 self.log(grad_norm)
@@ -199,14 +202,14 @@ class Loop(ABC):
         step = self.step + 1
         return self.recipe.total_steps in (None, step) or step % self.recipe.validation.every_steps == 0
 
-    def _end_step(self, began: float, stop: Stop, *, is_first: bool) -> int:
+    def _end_step(self, began: float, stop: Stop, *, is_start_up: bool) -> int:
         """Counts the step's time. Returns the number of a signal that any process has got, or 0."""
-        if is_first and self.compiler.is_compiling and self.fabric.device.type == "cpu":
+        if is_start_up and self.compiler.is_compiling and self.fabric.device.type == "cpu":
             use_huge_pages()
         # All processes must agree: their clocks differ, and a signal may reach only one of them.
         signals, seconds = zip(*self.world.all_gather((stop.number or 0, time.perf_counter() - began)), strict=True)
         self.seconds += seconds[0]
-        self.start_up += seconds[0] if is_first else 0.0
+        self.start_up += seconds[0] if is_start_up else 0.0
         return int(max(signals))
 
     @property

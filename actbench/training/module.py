@@ -65,6 +65,7 @@ class RecipeModule(pl.LightningModule):
         self.world = world
         self.losses: list[Tensor] = []
         self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
+        self.muon_dtype = torch.float32  # of Muon's matrix products; see `muon_dtype` in optimization/muon.py
         self.pieces = 1  # forward passes for each micro-batch, which is split if it does not fit into memory
 
     def setup(self, stage: str) -> None:
@@ -73,7 +74,7 @@ class RecipeModule(pl.LightningModule):
 
     def configure_optimizers(self) -> torch.optim.AdamW:
         """AdamW, or Muon beside it, with the recipe's groups of parameters."""
-        return make_optimizer(self.model, self.recipe.optimizer)
+        return make_optimizer(self.model, self.recipe.optimizer, self.muon_dtype)
 
     def begin_step(
         self, optimizer: Optimizer, step: int, progress: float, batch: Batch, autocast: Autocast = nullcontext

@@ -7,6 +7,7 @@ import torch
 
 from actbench.config import load_recipe
 from actbench.nn.build import build
+from actbench.training.optimization import muon
 from actbench.training.optimization.muon import MUON, orthogonalized
 from actbench.training.optimization.optimizer import make_optimizer
 from support.faults import refusal
@@ -95,3 +96,19 @@ def test_what_cannot_work_is_refused():
     sharded = ["optimizer.kind=muon", "hardware.strategy=fsdp", "hardware.devices=2"]
     assert "use hardware.strategy ddp" in refusal(load_recipe, Path("nano/gpt"), sharded)
     assert "only with kind muon" in refusal(load_recipe, Path("nano/gpt"), ["optimizer.muon_lr=0.02"])
+
+
+@pytest.mark.parametrize(
+    ("device", "precision", "dtype"),
+    [("cuda", "bf16", torch.bfloat16), ("cuda", "fp32", torch.float32), ("cpu", "bf16", torch.float32)],
+)
+def test_it_computes_in_bf16_only_in_a_bf16_run_on_a_gpu(monkeypatch, device, precision, dtype):
+    recipe = load_recipe(Path("pico/gpt"), ["optimizer.kind=muon"])
+    model = build(recipe.model, 300, 16, seed=0)
+    optimizer = make_optimizer(model, recipe.optimizer, muon.muon_dtype(device, precision))
+    dtypes = set()
+    monkeypatch.setattr(muon, "orthogonalized", lambda matrices: dtypes.add(matrices.dtype) or matrices)
+    tokens = torch.arange(16)[None]
+    model(tokens, tokens).backward()
+    optimizer.step()
+    assert dtypes == {dtype}

@@ -38,10 +38,19 @@ Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
 class AdamWWithMuon(torch.optim.AdamW):
     """Trains the group named MUON with Muon and all others with AdamW. It is one optimiser, with one state to save."""
 
-    def __init__(self, params: Any, *, momentum: float = 0.95, views: Views | None = None, **adamw: Any):
+    def __init__(
+        self,
+        params: Any,
+        *,
+        momentum: float = 0.95,
+        views: Views | None = None,
+        dtype: torch.dtype = torch.float32,
+        **adamw: Any,
+    ):
         super().__init__(params, **adamw)
         self.momentum = momentum  # of Muon; not in its group, which a checkpoint without it would replace
         self.views = views or {}
+        self.dtype = dtype  # in which the updates are orthogonalized
 
     def step(self, closure: Callable[[], Any] | None = None) -> Any:
         """Takes one step. Muon's parameters have no gradient afterwards, which is why AdamW passes over them."""
@@ -69,7 +78,7 @@ class AdamWWithMuon(torch.optim.AdamW):
             at_once = max(1, MAX_STACK // shape.numel())
             for first in range(0, len(pairs), at_once):
                 matrices, updates = zip(*pairs[first : first + at_once], strict=True)
-                for matrix, step in zip(matrices, orthogonalized(torch.stack(updates)), strict=True):
+                for matrix, step in zip(matrices, orthogonalized(torch.stack(updates).to(self.dtype)), strict=True):
                     matrix.add_(step, alpha=-lr * ADAMW_RMS * math.sqrt(shape[-1]))
 
     def _with_momentum(self, weight: Tensor, gradient: Tensor) -> Tensor:
@@ -81,12 +90,16 @@ class AdamWWithMuon(torch.optim.AdamW):
         return gradient.lerp(state["momentum"], self.momentum)
 
 
+def muon_dtype(device: str, precision: str) -> torch.dtype:
+    """bf16 in a bf16 run on an NVIDIA GPU, as in Muon's own code. fp32 in every other run."""
+    return torch.bfloat16 if (device, precision) == ("cuda", "bf16") else torch.float32
+
+
 def orthogonalized(matrices: Tensor) -> Tensor:
     """(..., O, I) -> matrices with the same singular vectors, and singular values between about 0.7 and 1.2."""
     if matrices.shape[-2] > matrices.shape[-1]:
         return orthogonalized(matrices.mT).mT  # so that x x' is the smaller square
     x = matrices.reshape(-1, *matrices.shape[-2:])
-    x = x.bfloat16() if x.is_cuda and torch.cuda.is_bf16_supported(including_emulation=False) else x
     x = x / x.norm(dim=(-2, -1), keepdim=True).clamp(min=1e-7)  # no singular value is above 1 now
     a, b, c = COEFFICIENTS
     for _ in range(ITERATIONS):

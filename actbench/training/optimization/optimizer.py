@@ -15,7 +15,9 @@ from actbench.training.optimization.any_model import activations_of, settings_by
 from actbench.training.optimization.muon import MUON, AdamWWithMuon, block_matrices
 
 
-def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
+def make_optimizer(
+    model: nn.Module, section: OptimizerSection, muon_dtype: torch.dtype = torch.float32
+) -> torch.optim.AdamW:
     """Fused AdamW over a model's matrices (with weight decay), vectors (without) and the activations' coefficients.
 
     Coefficients with equal settings share a group, named "activation" or with its slots. Frozen ones are in no group.
@@ -37,7 +39,7 @@ def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.A
     groups = [group for group in groups if group["params"]]
     adamw: dict[str, Any] = {"betas": section.betas, "eps": section.eps, "fused": True}
     if section.kind == "muon":
-        return AdamWWithMuon(groups, momentum=section.muon_momentum, views=for_muon, **adamw)
+        return AdamWWithMuon(groups, momentum=section.muon_momentum, views=for_muon, dtype=muon_dtype, **adamw)
     return torch.optim.AdamW(groups, **adamw)
 
 

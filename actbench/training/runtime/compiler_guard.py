@@ -1,4 +1,4 @@
-"""Keeps the compiler from costing a result.
+"""Falls back to eager mode if torch.compile fails or gives wrong gradients.
 
 Compiling can fail in any pass, and compiled code can give a wrong gradient without any error. In both cases the step is
 computed again without the compiler, and so are all later ones.
@@ -33,6 +33,7 @@ class CompilerGuard:
         self.hardware = hardware  # as the training began
         self.wrapped = fabric.setup_module(module, move_to_device=False)  # passes that are undone need a new wrapper
         self.has_failed = False
+        self.n_compilations = 0  # rises in each step that compiles a graph, checks one, or fails to compile
         self._checked_graph: object = None  # the last one whose compiled gradient was checked
 
     @property
@@ -51,7 +52,9 @@ class CompilerGuard:
         """Runs the passes of a step. `graph` describes what is compiled: each new one has its gradient checked."""
         if not self.is_compiling or graph == self._checked_graph:
             self.run(passes)
-        elif self._check_gradient(passes, step):
+            return
+        self.n_compilations += 1
+        if self._check_gradient(passes, step):
             self._checked_graph = graph
 
     def run(self, passes: Passes) -> None:
@@ -86,9 +89,7 @@ class CompilerGuard:
         model, world = self.module.model, self.module.world
         n_losses = len(self.module.losses)
         restore_model = snapshot(model)
-        with torch.compiler.set_stance("force_eager"):
-            passes()
-        reference = take_reference(model, self.fabric.device)
+        reference = take_reference(model, passes, self.fabric.device)
         self._forget_passes(n_losses)
         restore_model()
         if self.hardware.device == "cuda":  # the run's peak is that of its compiled steps
@@ -129,6 +130,7 @@ class CompilerGuard:
     def fall_back(self, reason: str) -> None:
         """Goes on without the compiler. The precision stays, so that the run can be compared with a compiled one."""
         self.has_failed = True
+        self.n_compilations += 1
         if self.module.world.is_rank_zero:
             log.warning(f"compiling failed, so training is uncompiled and takes up to twice as long: {reason}")
 

@@ -6,14 +6,16 @@ changes its result in place (pytorch/pytorch#180642), and a user's activation ma
 
 import math
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 
 import torch
 from torch import Tensor, nn
 
+from actbench.activations import Activation
 from actbench.nn.build import activation_parameters
+from actbench.nn.custom_block import CustomBlock
 from actbench.training.runtime.distributed import World, local
-from actbench.training.runtime.hardware import seed_generators
 
 # By how much of its norm a parameter's two gradients may differ. Rounding alone does far less, but it can also send a
 # token to another expert, or put an input on the other side of a kink.
@@ -28,7 +30,7 @@ class Reference:
     """The uncompiled gradients of a step by parameter name: this process's shards, on the CPU."""
 
     gradients: dict[str, Tensor]
-    is_random: bool  # the step draws from torch's generator, from which compiled code draws other numbers
+    is_random: bool  # an activation draws from torch's generator, from which compiled code draws other numbers
 
     @property
     def has_zeros(self) -> bool:
@@ -36,13 +38,15 @@ class Reference:
         return any(gradient.numel() and not gradient.any() for gradient in self.gradients.values())
 
 
-def take_reference(model: nn.Module, device: torch.device) -> Reference:
-    """Copies the model's gradients. Call it right after the uncompiled passes."""
+def take_reference(model: nn.Module, passes: Callable[[], object], device: torch.device) -> Reference:
+    """Runs the forward and backward passes without the compiler, and copies the gradients that they leave."""
+    with torch.compiler.set_stance("force_eager"):
+        is_random = _activations_draw(model, passes, device)
     gradients = {}
     for name, parameter in model.named_parameters():
         if parameter.grad is not None:
             gradients[name] = local(parameter.grad).to("cpu", copy=True)
-    return Reference(gradients, _has_drawn(device))
+    return Reference(gradients, is_random)
 
 
 def disagreement(model: nn.Module, reference: Reference, precision: str, world: World) -> str | None:
@@ -87,16 +91,36 @@ def _norms(model: nn.Module, reference: Reference) -> Tensor:
     return torch.stack(rows).double()
 
 
-def _has_drawn(device: torch.device) -> bool:
-    """Whether torch's generators have moved since the last forward pass seeded them. Seeds them again to find out."""
+def _activations_draw(model: nn.Module, passes: Callable[[], object], device: torch.device) -> bool:
+    """Runs the passes, and returns whether an activation or a user's block drew random numbers from torch.
 
-    def states() -> list[Tensor]:
-        on_gpu = [torch.cuda.get_rng_state(device)] if device.type == "cuda" else []
-        return [torch.get_rng_state(), *on_gpu]
+    Fused attention draws its dropout masks from torch too, but it is seeded before each block and is the same kernel
+    with and without the compiler. So its masks agree, and do not stand in the way of comparing the gradients.
+    """
+    states_before: dict[nn.Module, Tensor] = {}
+    has_drawn = False
 
-    after_the_pass = states()
-    seed_generators(torch.initial_seed(), device)
-    return not all(map(torch.equal, after_the_pass, states()))
+    def note_state(module: nn.Module, *_: object) -> None:
+        states_before[module] = _generator_state(device)
+
+    def compare_state(module: nn.Module, *_: object) -> None:
+        nonlocal has_drawn
+        has_drawn |= not torch.equal(states_before[module], _generator_state(device))
+
+    with ExitStack() as hooks:
+        for module in model.modules():
+            if isinstance(module, Activation | CustomBlock):
+                hooks.enter_context(module.register_forward_pre_hook(note_state))
+                hooks.enter_context(module.register_forward_hook(compare_state))
+        passes()
+    return has_drawn
+
+
+def _generator_state(device: torch.device) -> Tensor:
+    """The state of torch's generators for the CPU and for the device, as bytes."""
+    if device.type == "cuda":
+        return torch.cat([torch.get_rng_state(), torch.cuda.get_rng_state(device)])
+    return torch.get_rng_state()
 
 
 def snapshot(model: nn.Module) -> Callable[[], None]:

@@ -1,7 +1,10 @@
 """A compiled run whose gradient is wrong says so and trains uncompiled; one whose gradient is right is not touched."""
 
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
+from itertools import chain
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
@@ -181,3 +184,24 @@ def test_the_loss_is_no_tensor_that_was_changed_in_place():
     """torch 2.11 compiles no gradient for an autograd.Function that returns one. .ci/installation trains with it."""
     nats = CrossEntropy()(torch.randn(40, 4, requires_grad=True), torch.arange(40) % 7, torch.randn(7, 4), None)
     assert nats._version == 0
+
+
+@pytest.mark.parametrize(("factor", "stays_compiled"), [(1.0, True), (2.0, False)])
+def test_the_dropout_of_fused_attention_hides_no_wrong_gradient(tiny_recipe, factor, stays_compiled):
+    """On an NVIDIA GPU, attention draws its dropout masks from torch's generator. Here the CPU's kernel does."""
+    with compiler(factor):
+        planned = plan_run(tiny_recipe(**SECTIONS, model={"dropout": 0.1}))
+        as_on_a_gpu = replace(planned.hardware, fused_dropout=True)
+        run = pretrain(replace(planned, hardware=as_on_a_gpu), resume=False)
+    assert run.info["hardware"]["fused_dropout"] and run.info["hardware"]["compiled"] == stays_compiled
+
+
+def test_compiling_for_unfrozen_coefficients_takes_nothing_from_a_budget_in_minutes(tiny_recipe, monkeypatch):
+    """The first and the fourth step compile for 100 s. Each of the nine others takes 7 s."""
+    durations = [100, 7, 7, 100, *[7] * 20]
+    readings = chain.from_iterable((0.0, float(seconds)) for seconds in durations)
+    monkeypatch.setattr("actbench.training.loop.time", SimpleNamespace(perf_counter=lambda: next(readings)))
+    sections = SECTIONS | {"budget": {"steps": None, "minutes": 1}, "model": {"activation": {"name": "raf"}}}
+    with compiler():
+        run = train(tiny_recipe(**sections), "optimizer.activation.unfreeze_after=3")
+    assert run.summary["steps"] == 11
