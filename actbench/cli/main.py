@@ -209,8 +209,7 @@ def main() -> None:
             sys.exit(2)
         if not is_out_of_memory(error):
             raise
-        smaller = "--set batch.accumulate=4; in fine-tuning --set accumulate=16"
-        say(f"error: out of memory: the batch does not fit (accumulate gradients: {smaller})")
+        say("error: out of memory (free some memory, or use a smaller model or shorter sequences)")
         sys.exit(1)
     except OSError as error:
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)

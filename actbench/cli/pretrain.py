@@ -40,6 +40,7 @@ def pretrain(
         check_start(from_run, runs, check_pretrained)
     from actbench.config import load_recipe
     from actbench.training.plan import plan
+    from actbench.training.runtime.footprint import check_model_fits
 
     changes = [*(overrides or []), *([] if seed is None else [f"seed={seed}"])]
     if from_run is None:
@@ -50,6 +51,7 @@ def pretrain(
         loaded = warm_start_recipe(recipe, changes, find_start(from_run, runs))
     planned = plan(loaded, runs)
     if dry_run:
+        check_model_fits(planned.recipe, planned.hardware, planned.model["parameters"])
         facts = {"run": planned.folder.name, "folder": str(planned.folder), **planned.facts()}
         print_facts(facts, as_json=as_json)
         return

@@ -28,6 +28,7 @@ from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
 from actbench.nn.moe.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
+from actbench.nn.size import size
 from actbench.store import Run, RunWriter, claim
 from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row, ValidationRow
 from actbench.store.schema import SetLoss
@@ -41,7 +42,7 @@ from actbench.training.module import RecipeModule
 from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
-from actbench.training.runtime.footprint import pieces_that_fit, possible_pieces
+from actbench.training.runtime.footprint import check_model_fits, check_weights_fit, pieces_that_fit, possible_pieces
 from actbench.training.runtime.hardware import NO_COMPILER, compile_for_training, has_compiler
 from actbench.training.runtime.machine import is_out_of_memory, peak_memory_bytes
 from actbench.training.runtime.prefetch import prefetcher_for
@@ -49,15 +50,16 @@ from actbench.training.runtime.processes import spawn
 from actbench.training.runtime.signals import Stop
 from actbench.training.warm_start import load_initial_weights
 
+MIN_SECONDS = 1e-6  # a time below this is rounding, and gives no speed
 MAX_EXPONENT = 700  # exp overflows a little above this
 
 
 def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
     """Trains the planned run, unless it is finished; in several processes if its recipe asks for them.
 
-    Raises BadInput if it was begun and `resume` is not set, Diverged if the loss stops being finite, Leaked if a
-    decoder sees later tokens, Interrupted after a signal, with the state saved. `say` gets the messages from before
-    training. Progress goes to the logger.
+    Raises BadInput if the model does not fit into memory, or if the run was begun and `resume` is not set. Raises
+    Diverged if the loss stops being finite, Leaked if a GPT sees later tokens, and Interrupted after a signal, with the
+    state saved. `say` gets the messages from before training. Progress goes to the logger.
     """
     folder = planned.folder
     hardware = planned.hardware
@@ -66,6 +68,7 @@ def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
         return _finished(folder, say)
     if planned.code not in (None, code_hashes(planned.recipe)):
         raise BadInput(Problem(f"the activation's code was edited after {folder.name} was planned", hint="start again"))
+    check_model_fits(planned.recipe, hardware, planned.model["parameters"])
     if hardware.processes > 1 and not is_worker:
         spawn(hardware, partial(_pretrain_in_worker, planned.recipe, folder.parent, hardware.precision, resume))
         return Run(folder)
@@ -115,6 +118,7 @@ def _finished(folder: Path, say: Say | None) -> Run:
 
 def initial_model(recipe: Recipe, vocab_size: int) -> Bert | Gpt:
     """The recipe's model before its first step: new, or with the weights of the run that it starts from."""
+    check_weights_fit(size(recipe.model, vocab_size, recipe.context_length)["parameters"], recipe.name)
     model = build(recipe.model, vocab_size, recipe.context_length, recipe.seed)
     load_initial_weights(model, recipe)
     model.recompute = recipe.hardware.checkpoint_activations
@@ -138,17 +142,17 @@ class Pretraining(Loop):
         super().__init__(RecipeModule(model, recipe, world=world), fabric, writer, planned.hardware)
         self.compiler.compile(partial(compile_for_training, model, recipe, planned.hardware))
         self.prefetcher = prefetcher_for(planned.hardware, partial(_build_step, planned))
-        self._first_log: tuple[int, float] | None = None  # (step, seconds); everything is compiled by then
+        self._first_log: tuple[int, float] | None = None  # (step, seconds without compiling)
 
     def describe(self) -> None:
         describe_run(self.planned, self.writer)
 
     def run(self, stop: Stop) -> None:
         if self.world.is_rank_zero:
-            size = self.planned.model
-            active = f", {size['active_parameters']:,} active per token" if "active_parameters" in size else ""
+            counts = self.planned.model
+            active = f", {counts['active_parameters']:,} active per token" if "active_parameters" in counts else ""
             progress = f": going on from {self.progress:.0%}" if self.step else ""
-            log.info(f"{self.writer.folder.name}: {size['parameters']:,} parameters{active}{progress}")
+            log.info(f"{self.writer.folder.name}: {counts['parameters']:,} parameters{active}{progress}")
             for line in self.block_lines:
                 log.info(line)
         self.display = Display(self.progress)
@@ -194,7 +198,7 @@ class Pretraining(Loop):
         if not math.isfinite(loss):
             raise Diverged(f"the loss is no longer finite at step {self.step}")
         speed = round(self.tokens_per_second(), 1)
-        self._first_log = self._first_log or (self.step, self.seconds)
+        self._first_log = self._first_log or (self.step, self.seconds - self.start_up)
         router_losses = cast(RouterLosses, dict(zip(ROUTER_LOSSES, router_means, strict=False)))
         self._record(
             {
@@ -246,11 +250,14 @@ class Pretraining(Loop):
         self._record_ranks()
 
     def tokens_per_second(self) -> float:
-        """The speed since the first logged step, or since the start before that."""
-        first_step, first_seconds = self._first_log or (0, 0.0)
-        if self.step == first_step:
-            first_step, first_seconds = 0, 0.0
-        return (self.step - first_step) * self.recipe.tokens_per_step / max(1e-9, self.seconds - first_seconds)
+        """The speed since the first logged step, without compiling. Up to that step, the speed since the start."""
+        steps, seconds = self.step, self.seconds
+        if self._first_log is not None:
+            first_step, first_seconds = self._first_log
+            since_first_log = self.seconds - self.start_up - first_seconds
+            if self.step > first_step and since_first_log > MIN_SECONDS:
+                steps, seconds = self.step - first_step, since_first_log
+        return steps * self.recipe.tokens_per_step / max(MIN_SECONDS, seconds)
 
     def _check_causality(self) -> None:
         """Raises Leaked if a user's code lets a decoder see later tokens. That may begin only as its weights move."""

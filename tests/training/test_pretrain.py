@@ -121,7 +121,7 @@ def test_a_batch_that_does_not_fit_into_memory_ends_in_one_line(actbench, tiny_r
     (tmp_path / "large.py").write_text(code)
     recipe = tiny_recipe(model={"activation": {"name": str(tmp_path / "large.py:large")}})
     done = actbench("pretrain", "-r", recipe, check=1)
-    assert "out of memory: the batch does not fit" in done.stderr and "Traceback" not in done.stderr
+    assert "error: out of memory" in done.stderr and "Traceback" not in done.stderr
 
 
 def test_the_unigram_loss_is_that_of_word_frequencies(decoder):

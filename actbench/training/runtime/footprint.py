@@ -5,6 +5,7 @@ against counted tensors.
 """
 
 from actbench.config import Recipe
+from actbench.errors import BadInput, Problem
 from actbench.nn.kernels import EXACT_KEYS, chunk_length
 from actbench.nn.loss import MAX_LOGITS
 from actbench.nn.size import size, with_gelu
@@ -12,6 +13,9 @@ from actbench.training.runtime.hardware import Hardware
 from actbench.training.runtime.machine import gpu_bytes, machine_bytes
 
 PARAMETER_BYTES = 20  # weight, gradient and two moments in fp32, and copies during a step
+WEIGHT_BYTES = 4  # in fp32
+# What no way of training can do without: the weight, its gradient, and AdamW's two moments or Muon's one.
+LEAST_BYTES = {"adamw": 4 * WEIGHT_BYTES, "muon": 3 * WEIGHT_BYTES}
 BUCKET_BYTES = 4  # DDP copies the gradients into buckets, in which it averages them
 GATHERED_BLOCKS = 2  # FSDP has the whole of the block that computes, and of the next
 STORED_BYTES = 16  # of a parameter on disk: the final weight, and the checkpoint's weight and two moments
@@ -86,6 +90,40 @@ def device_bytes(device: str) -> int:
     if device == "cuda":
         return gpu_bytes()
     return int(MACHINE_SHARE * machine_bytes())
+
+
+def check_weights_fit(n_parameters: int, name: str) -> None:
+    """Raises BadInput if a model's weights in fp32 are larger than this machine's memory. Call it before loading."""
+    needed, available = WEIGHT_BYTES * n_parameters, machine_bytes()
+    if needed > available:
+        message = f"its {n_parameters:,} parameters need {_gigabytes(needed)}, and this machine has "
+        message += _gigabytes(available)
+        raise BadInput(Problem(message, where=name, hint="choose a smaller model, or a machine with more memory"))
+
+
+def check_model_fits(recipe: Recipe, hardware: Hardware, n_parameters: int) -> None:
+    """Raises BadInput if the model cannot be trained on this hardware with any batch, however small.
+
+    It counts only the weights, their gradients and the optimiser's state, so it refuses no run that could work.
+    """
+    check_weights_fit(n_parameters, recipe.name)  # each process builds the whole model in main memory
+    needed = LEAST_BYTES[recipe.optimizer.kind] * n_parameters
+    if hardware.strategy == "fsdp":
+        needed //= hardware.processes
+    if hardware.device == "cuda":
+        place, available = "the GPU", gpu_bytes()
+    else:  # the processes of a node share its memory
+        place, available = "this machine", machine_bytes()
+        needed *= hardware.devices
+    if needed > available:
+        message = f"training its {n_parameters:,} parameters needs at least {_gigabytes(needed)}, and {place} has "
+        message += _gigabytes(available)
+        hint = "lower model.d_model or model.n_layers, or shard the model over more GPUs with hardware.strategy: fsdp"
+        raise BadInput(Problem(message, where=recipe.name, hint=hint))
+
+
+def _gigabytes(n_bytes: int) -> str:
+    return f"{n_bytes / 1e9:,.1f} GB"
 
 
 def possible_pieces(recipe: Recipe) -> list[int]:

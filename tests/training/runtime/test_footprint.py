@@ -8,6 +8,7 @@ import torch
 
 from actbench.activations import create
 from actbench.config import load_recipe
+from actbench.errors import BadInput
 from actbench.nn import recompute
 from actbench.nn.build import build
 from actbench.nn.dropout import Dropout, set_keys
@@ -15,6 +16,7 @@ from actbench.nn.moe.router import Router
 from actbench.training.module import RecipeModule
 from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import Hardware
+from support.commands import command
 from support.pretraining import train
 
 EXPERTS = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 16, "load_balance": 1.0}}
@@ -146,3 +148,32 @@ def test_a_large_input_is_all_that_a_built_in_formula_keeps(name, monkeypatch):
     leaves = [*inputs, *activation.parameters()]
     ours, plain = (torch.autograd.grad(y.square().sum(), leaves) for y in (output, activation(*inputs)))
     torch.testing.assert_close(ours, plain, rtol=1e-4, atol=1e-4)
+
+
+@pytest.mark.parametrize("options", [(), ("--dry-run",)])
+def test_a_model_that_does_not_fit_is_refused_before_it_is_built(tiny_recipe, tmp_path, options):
+    """Its weights alone would take 32 TB."""
+    recipe = tiny_recipe("gpt", model={"d_model": 1_000_000})
+    done = command("pretrain", "-r", recipe, "--runs", tmp_path / "runs", *options, check=2)
+    assert "parameters need 32," in done.stderr and not list(tmp_path.glob("runs/*"))
+
+
+@pytest.mark.parametrize(
+    ("optimizer", "hardware", "largest"),
+    [
+        ("adamw", Hardware("cpu", "fp32", False, 1), 6_000),
+        ("muon", Hardware("cpu", "fp32", False, 1), 8_000),
+        ("adamw", Hardware("cpu", "fp32", False, 1, "ddp", devices=2), 3_000),
+        ("adamw", Hardware("cuda", "bf16", True, 1), 2_000),
+        ("adamw", Hardware("cuda", "bf16", True, 1, "ddp", devices=4), 2_000),
+        ("adamw", Hardware("cuda", "bf16", True, 1, "fsdp", devices=4), 8_000),
+        ("adamw", Hardware("cuda", "bf16", True, 1, "fsdp", devices=4, nodes=8), 24_000),  # built in main memory
+    ],
+)
+def test_the_largest_model_follows_from_the_optimiser_and_the_devices(monkeypatch, optimizer, hardware, largest):
+    monkeypatch.setattr(footprint, "machine_bytes", lambda: 96_000)
+    monkeypatch.setattr(footprint, "gpu_bytes", lambda: 32_000)
+    recipe = load_recipe(Path("pico/gpt"), [f"optimizer.kind={optimizer}"])
+    footprint.check_model_fits(recipe, hardware, largest)
+    with pytest.raises(BadInput):
+        footprint.check_model_fits(recipe, hardware, largest + 1)
