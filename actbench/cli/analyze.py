@@ -77,7 +77,7 @@ def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences:
 @app.command()
 @shared_options
 def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
-    """How many units each block needs, its largest input, dead units, and gradient norms, by layer.
+    """Active neurons, max activation, dead neurons and gradient norms, by layer.
 
     FILE-units has the first two, and FILE-histograms the inputs and outputs of each activation. A published model is
     named as hf:MODEL, with --corpus.

@@ -40,7 +40,7 @@ TO_START_FROM = {
         "rebased": "ReBased's test of associative recall, for a laptop",
         "rebased-paper": "The same at the paper's size, for a GPU",
         "findings": "RAFT's and PolyCom's claims on the loss: make reproduce",
-        "league-long": "31 built-in functions against GELU, each at its best rate",
+        "league-long": "31 built-in functions against GELU, with tuned learning rates",
         "gates": "The gates of recent models against SwiGLU, with their sparsity",
     },
 }

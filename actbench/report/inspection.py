@@ -297,17 +297,18 @@ ACTIVITY = Analysis(
     },
 )
 UNITS = Analysis(
-    "Units needed and largest inputs",
+    "Active neurons and max activation",
     _units,
     [
-        number("units", show=lambda value: f"{value['mean']:.0f}"),
-        number("needed", "number_needed", mean_and_sd(1)),
-        number("needed (%)", "share_needed", mean_and_sd(1, 100)),
-        number("largest input", "largest_input", mean_and_sd(1)),
+        number("neurons", "units", show=lambda value: f"{value['mean']:.0f}"),
+        number("active", "number_needed", mean_and_sd(1)),
+        number("active (%)", "share_needed", mean_and_sd(1, 100)),
+        number("max activation", "largest_input", mean_and_sd(1)),
     ],
-    "Needed: with so many of each token's units, those that add most to the output, perplexity rises by 1 % (CETT). "
-    "Largest input: of any down projection, by magnitude. Over layers, it is their maximum.",
-    {"share_needed": "share of units needed", "largest_input": "largest input"},
+    "Active: the neurons that a token keeps if those that add least to the output are dropped until perplexity has "
+    "risen by 1 % (CETT). Max activation: the largest magnitude in the down projection's input; over layers, their "
+    "maximum.",
+    {"share_needed": "share of active neurons", "largest_input": "max activation"},
     {"": (plot_by_depth, BAND)},
 )
 ANALYSES = {"rank": RANK, "similarity": SIMILARITY, "activity": ACTIVITY, "units": UNITS}

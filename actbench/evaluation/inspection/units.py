@@ -1,6 +1,6 @@
-"""How many of its hidden units a feed-forward block needs, and how large they get.
+"""The active neurons of a feed-forward block, and its max activation.
 
-*Units needed* is CETT-PPL-1% of "Sparsing Law" (arXiv 2411.02335). Unit i adds h_i W_i to the block's output, where h
+The active share is CETT-PPL-1% of Sparsing Law (arXiv 2411.02335). Unit i adds h_i W_i to the block's output, where h
 is the input of the down projection and W_i its column. For each token, the units whose |h_i| ‖W_i‖ is below the layer's
 threshold are dropped. CETT, the cumulative error of tail truncation, is the relative error that this leaves in the
 output, averaged over tokens. All layers get the same CETT: the largest at which perplexity rises by at most 1 %.
@@ -33,7 +33,7 @@ SHARES_KEPT = np.linspace(1, 0, 33) ** 2
 
 @torch.no_grad()
 def units(model: Bert | Gpt, batches: Sequence[Batch]) -> UnitsFindings:
-    """Returns each layer's share of units needed, and the largest magnitudes in it. Dropout is off."""
+    """Returns each layer's share of active neurons, and the largest magnitudes in it. Dropout is off."""
     blocks = {f"{LAYER}{number}": _Block(layer.feed_forward) for number, layer in enumerate(model.layers)}
     model.eval()
     with ExitStack() as hooks:
