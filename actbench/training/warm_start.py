@@ -6,9 +6,9 @@ The recipe describes a model of its own, but BERT's weights fit only BERT's. So 
 text, budget and optimiser, and takes the model and the tokenizer from the run that it starts from, its *parent*.
 `--set` may change only what the weights do not depend on. Here that is the activation: RAF is *swapped in* for GELU,
 and starts as a fit to it. `load_initial_weights` then copies all of the parent's weights but the activation's.
+warm_start_defaults.py decides the learning rates.
 """
 
-import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -16,14 +16,11 @@ from typing import Any
 
 import torch
 
-from actbench.activations import has_coefficients
 from actbench.config import Recipe
-from actbench.config.finetuning import WHITENED_LR
 from actbench.config.model import ActivationSpec
 from actbench.config.placement import (
     POOLER,
     as_recorded,
-    coefficient_settings,
     format_slots,
     is_scaled,
     placement,
@@ -34,7 +31,6 @@ from actbench.config.reading.layer_index import with_layer_indices
 from actbench.config.reading.resolve import apply_overrides, read_recipe, recipe_from
 from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
-from actbench.config.schema import ActivationOptimizer
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.kinds import check_pretrained
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
@@ -45,12 +41,17 @@ from actbench.nn.gpt import Gpt
 from actbench.nn.width import widths
 from actbench.store import Run, find_run
 from actbench.training.hf.import_model import PREFIX, gate_problems, import_model, plan_checkpoint, with_raf_init
+from actbench.training.warm_start_defaults import (
+    Choices,
+    is_published,
+    with_parents_finetuning,
+    with_published_lrs,
+    with_swap_defaults,
+)
 
 CHANGEABLE = ("activation", "activation_overrides", "dropout", "mask_fraction")
 # Weights with a row for each token or position. The new model may need fewer rows.
 EMBEDDINGS = ("tokens.weight", "positions.weight", "head.decoder.weight", "head.decoder.bias")
-MAY_FORGET = "a published model may forget what it knows"
-HIGHEST_LR = 3e-4  # for a published model, without a warning
 
 
 def find_start(reference: str, runs: Path) -> Run:
@@ -79,7 +80,8 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     The model keeps all of the parent's positions, however short the recipe's sequences are.
 
     Reports any differences. `changes` ("key=value") may override the activation, dropout or mask fraction. Raises
-    BadInput if they contradict the parent, or if the recipe's sequences exceed the parent's positions.
+    BadInput if they contradict the parent, if the recipe's sequences exceed the parent's positions, or if it is unclear
+    whether a setting in the user's file is meant for a trained model.
     """
     check_pretrained(parent)
     if parent.recipe.corpus.source == "recall":
@@ -97,6 +99,8 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     weights = parent.file_hashes[WEIGHTS]
     inherited["start"] = {"run": str(parent.folder), "weights": weights, "positions": before.context_length}
     source = apply_overrides(Source({**file.data, **inherited}, file.places), changes)
+    choices = Choices(path, source)
+    source = with_parents_finetuning(source, choices, parent)
     requested = source.data["model"]
     if not isinstance(requested, dict):
         raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", source.place("model"), "model"))
@@ -122,14 +126,14 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
         problems.append(Problem(message, source.place("batch.length"), "batch.length"))
     if problems:
         raise BadInput(problems)
-    if recipe.batch.length < before.context_length:
-        kept = f"the model keeps the {before.context_length} positions of {parent.id}"
-        log.info(f"{kept}; training and validation use the first {recipe.batch.length} (batch.length)")
-    _warn(recipe, before, parent)
-    _warn_of_finetuning(recipe, before, parent, source)
+
+    if is_published(parent):
+        recipe = with_published_lrs(recipe, choices, parent)
     swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
-    recipe = _with_swap_defaults(recipe, swapped)
-    _warn_of_large_steps(recipe, swapped)
+    recipe = with_swap_defaults(recipe, choices, swapped)
+    if choices.problems:
+        raise BadInput(choices.problems)
+    _report_changes(recipe, before, parent)
     return recipe
 
 
@@ -147,47 +151,18 @@ def _contradictions(
             yield Problem(f"cannot be changed: it comes from {parent.id}", source.place(section), section)
 
 
-def _warn(recipe: Recipe, before: Recipe, parent: Run) -> None:
-    """Warns of what is allowed, but probably not meant. `before` is the parent's recipe."""
-    if parent.imported:
-        if recipe.optimizer.lr > HIGHEST_LR:
-            log.warning(f"{MAY_FORGET} at a learning rate of {recipe.optimizer.lr:g} (--set optimizer.lr=5e-5)")
-        trained_length = parent.info["origin"].get("length", recipe.batch.length)
-        if recipe.batch.length > trained_length:
-            log.warning(f"{parent.id} was trained to attend to {trained_length} tokens, and now attends to more")
-    if recipe.corpus == before.corpus and recipe.seed == before.seed:
-        log.warning(f"with the seed of {parent.id}, its batches are read again in the same order (--seed N)")
-    if recipe.corpus == before.corpus and recipe.validation.fraction > before.validation.fraction:
-        hint = f"--set validation.fraction={before.validation.fraction:g}"
-        log.warning(f"{parent.id} was trained on a part of the text that is now held out ({hint})")
+def _report_changes(recipe: Recipe, before: Recipe, parent: Run) -> None:
+    """Says what the model must get used to. `before` is the parent's recipe."""
+    if recipe.batch.length < before.context_length:
+        kept = f"the model keeps the {before.context_length} positions of {parent.id}"
+        log.info(f"{kept}; training and validation use the first {recipe.batch.length} (batch.length)")
+    trained_length = parent.info.get("origin", {}).get("length", before.context_length)
+    if recipe.batch.length > trained_length:
+        log.info(f"the context of {parent.id} grows from {trained_length} to {recipe.batch.length} tokens")
     is_fitted = _fits_new_rafs(before)
     slots = [slot for slot, spec in _swapped(recipe, before).items() if not (is_fitted and _fits(slot, spec))]
     if slots:
-        log.warning(f"{parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
-
-
-def _warn_of_finetuning(recipe: Recipe, before: Recipe, parent: Run, source: Source) -> None:
-    """Warns where the recipe's file replaces the settings for fine-tuning, which suit a model and not a text."""
-    differences, changes = [], []
-    for name, value in recipe.finetuning:
-        key, of_parent = f"finetuning.{name}", getattr(before.finetuning, name)
-        if value != of_parent and not source.places.get(key, "").startswith("--set"):
-            differences.append(f"{key} {json.dumps(value)}")
-            changes.append(f"--set {key}={json.dumps(of_parent)}")
-    if differences:
-        message = f"unlike {parent.id}, this model will be fine-tuned with the recipe's {', '.join(differences)}"
-        log.warning(f"{message} (to keep its parent's settings: {' '.join(changes)})")
-
-
-def _warn_of_large_steps(recipe: Recipe, swapped: Iterable[str]) -> None:
-    """Warns where the recipe's settings, made for training from scratch, may ruin a model with a new activation."""
-    learning = _learning(recipe, swapped)
-    if not all(settings.whiten for settings in learning):
-        log.warning("the swapped-in coefficients are not whitened (--set optimizer.activation.whiten=true)")
-    rate = max((settings.lr or 0.0 for settings in learning), default=0.0)
-    if rate > WHITENED_LR:
-        hint = f"--set optimizer.activation.lr={WHITENED_LR:g}"
-        log.warning(f"the swapped-in coefficients learn at {rate:g}, which may ruin a trained model ({hint})")
+        log.info(f"{parent.id} was trained with another activation in {format_slots(slots)}, so the loss starts higher")
 
 
 def has_swapped_activation(run: Run) -> bool:
@@ -209,25 +184,6 @@ def follows_a_swap(recipe: Recipe) -> bool:
     assert recipe.start is not None
     parent = Run(Path(recipe.start.run))
     return bool(_swapped(recipe, recipe_of(parent))) or has_swapped_activation(parent)
-
-
-def _learning(recipe: Recipe, slots: Iterable[str]) -> list[ActivationOptimizer]:
-    """The settings of those of the slots whose coefficients learn in pre-training."""
-    placed = placement(recipe.model)
-    settings = coefficient_settings(recipe.optimizer, list(placed))
-    trained = [slot for slot in slots if slot != POOLER and not settings[slot].frozen]
-    return [settings[slot] for slot in trained if has_coefficients(placed[slot].name, placed[slot].options)]
-
-
-def _with_swap_defaults(recipe: Recipe, swapped: Iterable[str]) -> Recipe:
-    """Whitens and clips apart if coefficients learn in one of the `swapped` slots, unless the recipe says otherwise."""
-    if not _learning(recipe, swapped):
-        return recipe
-    optimizer = recipe.optimizer
-    defaults = {"whiten": True, "clip_apart": optimizer.clip_norm is not None}
-    changes = {key: value for key, value in defaults.items() if key not in optimizer.activation.model_fields_set}
-    optimizer = optimizer.model_copy(update={"activation": optimizer.activation.model_copy(update=changes)})
-    return recipe.model_copy(update={"optimizer": optimizer})
 
 
 def _fits_new_rafs(before: Recipe) -> bool:

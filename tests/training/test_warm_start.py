@@ -42,35 +42,6 @@ def test_training_begins_with_the_parents_weights_and_a_raf_near_its_gelu(parent
     assert recipe.identity()["start"] == {"weights": parent.manifest["files"]["model.safetensors"]}
 
 
-def test_what_would_ruin_a_pretrained_checkpoint_is_warned_of(parent, tiny_recipe):
-    def warnings(*changes):
-        messages = []
-        with sent_to(messages.append):
-            warm_start_recipe(tiny_recipe(optimizer={"lr": 5e-5}), changes, parent)
-        return "".join(message for message in messages if message.startswith("warning"))
-
-    assert "--set optimizer.lr=5e-5" in warnings("optimizer.lr=2e-3")
-    assert "layers 0-1" in warnings("model.activation.name=tanh")
-    assert "layers 0-1" in warnings(RAF, "model.activation.init=tanh")
-    assert warnings() == warnings(RAF) == ""
-
-
-def test_the_parents_order_of_batches_and_its_training_text_in_validation_are_warned_of(decoder, tiny_recipe):
-    for changes, expected in (([], "read again"), (["seed=1", "validation.fraction=0.3"], "now held out")):
-        with sent_to((messages := []).append):
-            warm_start_recipe(tiny_recipe("gpt"), changes, decoder)
-        assert len(messages) == 1 and expected in messages[0]
-
-
-@pytest.mark.slow
-def test_a_file_of_the_parent_in_a_corpus_that_is_split_anew_is_warned_of(decoder, tiny_recipe, corpus_file, write):
-    for n_lines, is_warned in ((9, False), (40_000, True)):  # a long book is cut
-        more = write("".join(f"Line {n} of a long book.\n" for n in range(n_lines)), "more.txt")
-        recipe = warm_start_recipe(tiny_recipe("gpt"), [f"corpus.files=[{corpus_file}, {more}]"], decoder)
-        plan(recipe, more.parent / "runs", (said := []).append)
-        assert any("may have seen" in line for line in said) == is_warned
-
-
 def test_a_berts_matrices_keep_their_size_whatever_coefficients_the_new_activation_has(encoder, tiny_recipe):
     recipe = warm_start_recipe(tiny_recipe(), ["model.activation={name: raf, sharing: channel}"], encoder)
     name = "layers.0.feed_forward.up.weight"
@@ -127,16 +98,3 @@ def test_a_further_trained_checkpoint_keeps_its_licence(parent, tiny_recipe, tmp
         source = json.loads(command(*words, "--from", source).stdout)["run"]
     export_model(Run((tmp_path / "runs").rename(tmp_path / "moved") / source), tmp_path / "copy")
     assert "\nlicense: apache-2.0\n" in (tmp_path / "copy" / "README.md").read_text()
-
-
-def test_other_settings_for_finetuning_than_the_parents_are_named(parent, tiny_recipe):
-    def said(start, *changes, **finetuning):
-        messages = []
-        with sent_to(messages.append):
-            warm_start_recipe(tiny_recipe(finetuning=finetuning), changes, start)
-        return "".join(message for message in messages if "finetuning." in message)
-
-    assert "finetuning.lr 0.002 (to keep its parent's settings: --set finetuning.lr=null)" in said(parent, lr=2e-3)
-    assert said(parent) == said(parent, "finetuning.lr=null", lr=2e-3) == said(parent, "finetuning.lr=1e-4") == ""
-    small = train(tiny_recipe(budget={"steps": 1}, finetuning={"lr": 2e-3, "center_scores": True}))
-    assert "--set finetuning.lr=0.002 --set finetuning.center_scores=true" in said(small)

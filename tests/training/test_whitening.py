@@ -13,7 +13,6 @@ from actbench.activations.whitening import WHITENING, whiten_gradients, whitened
 from actbench.analysis.cohorts import cohorts
 from actbench.errors import Interrupted, silent
 from actbench.evaluation.load import load, load_any
-from actbench.messages import sent_to
 from actbench.store import Run, identity_hash
 from actbench.training.plan import plan
 from actbench.training.pretrain import Pretraining, pretrain
@@ -231,12 +230,3 @@ def test_a_run_remembers_a_swap_whose_coefficients_were_frozen(tiny_recipe, tmp_
     assert has_swapped_activation(as_released)
     shutil.rmtree(parent.folder)
     assert plans(frozen, tmp_path)[0].settings.activation_whiten and not has_swapped_activation(as_released)
-
-
-@pytest.mark.parametrize(("setting", "warning"), [("lr=5e-3", "learn at 0.005"), ("whiten=false", "are not whitened")])
-def test_a_recipe_that_may_ruin_a_swap_gets_a_warning(checkpoint, tiny_recipe, setting, warning):
-    for swap in ([], [RAF]):
-        said = []
-        with sent_to(said.append):
-            warm_start_recipe(tiny_recipe(), [*swap, f"optimizer.activation.{setting}"], imported(checkpoint))
-        assert (warning in " ".join(said)) == bool(swap)

@@ -186,7 +186,7 @@ def test_a_mistral_gives_the_librarys_numbers_up_to_its_sliding_window(tmp_path,
     for length in (40, 41):
         with sent_to((said := []).append):
             warm_start_recipe(tiny_recipe("gpt"), [f"batch.length={length}"], run)
-        assert ("trained to attend to 40 tokens" in " ".join(said)) == (length > 40)
+        assert ("grows from 40 to 41 tokens" in " ".join(said)) == (length > 40)
 
 
 @pytest.mark.parametrize("version", [4, 5])
