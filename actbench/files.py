@@ -17,7 +17,7 @@ from typing import Any, TextIO
 from actbench.errors import BadInput, Problem, plain
 
 RUNS = Path("runs")  # the folder of runs, unless $ACTBENCH_RUNS or an argument names another
-COMPRESSED = {".gz": b"\x1f\x8b", ".zst": b"\x28\xb5\x2f\xfd"}  # suffixes and their magic bytes
+COMPRESSED = (".gz", ".zst")
 
 _LFS_POINTER = b"version https://git-lfs.github.com/spec/"
 _FORMULA = re.compile(r"\s*[=+\-@＝＋－＠].", re.DOTALL)  # a spreadsheet would evaluate such a cell as a formula

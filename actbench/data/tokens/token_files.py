@@ -22,7 +22,7 @@ import numpy as np
 from actbench.data import cache
 from actbench.data.file_formats import EXTENSIONS
 from actbench.errors import BadInput, Problem, RunFailed, first_line
-from actbench.files import COMPRESSED, unreadable
+from actbench.files import unreadable
 
 HEADER_BYTES = 1024
 # By magic number: the version, and the bytes that an id may have. Some forks write uint32 under the first.
@@ -32,7 +32,7 @@ READ_AT_ONCE = 1 << 20  # ids
 
 _START = 4096  # bytes that tell ids from text, and the width of bare ids
 _HOLD_TEXT = (
-    *(b"\x1f\x8b\x08", COMPRESSED[".zst"], b"PK\x03\x04", b"PAR1", b"ARROW1"),
+    *(b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd", b"PK\x03\x04", b"PAR1", b"ARROW1"),
     *(codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE),
 )
 
