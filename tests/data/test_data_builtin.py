@@ -16,7 +16,6 @@ import pytest
 
 from actbench.data import cache
 from actbench.data.corpus import builtin, prose
-from actbench.errors import silent
 from actbench.evaluation.text import Text
 from actbench.store import Run
 from actbench.training.pretrain import pretrain
@@ -45,7 +44,7 @@ def install(tmp_path, monkeypatch):
 def test_a_finished_run_is_found_after_a_package_was_upgraded(install, tiny_recipe):
     plan, messages = partial(plan_run, tiny_recipe("gpt", budget={"steps": 2}), "corpus={source: builtin}"), []
     install("1", TEXTS)
-    run = pretrain(plan(say=messages.append), resume=False, say=silent)
+    run = pretrain(plan(say=messages.append), resume=False)
     assert any(f"copy {cache.root() / 'builtin' / 'text'} to train" in message for message in messages)
     install("2", [*TEXTS, "Another text."])
     assert plan().folder == run.folder
@@ -83,7 +82,7 @@ def test_a_study_keeps_its_runs_on_an_old_text_until_they_would_meet_new_ones(in
 def test_a_run_that_a_new_text_restarts_or_refuses_says_how_to_get_the_old_one(install, tiny_recipe):
     plan, messages = partial(plan_run, tiny_recipe("gpt", budget={"steps": 1}), "corpus={source: builtin}"), []
     install("1", TEXTS)
-    run = pretrain(plan(), resume=False, say=silent)
+    run = pretrain(plan(), resume=False)
     install("2", [*TEXTS, "Another text."])
     command("data", "rm", "builtin/text")
     assert "run with packaging 1" in refusal(Text(run, (), None).sequences)
@@ -191,7 +190,7 @@ attach(f, """
 def test_a_sweep_reads_each_finished_run_once_and_skips_a_damaged_one(install, tiny_recipe, monkeypatch):
     plan = partial(plan_run, tiny_recipe("gpt", budget={"steps": 1}), "corpus={source: builtin}")
     install("1", TEXTS)
-    run = pretrain(plan(), resume=False, say=silent)
+    run = pretrain(plan(), resume=False)
     damaged = shutil.copytree(run.folder, run.folder.with_name(f"{run.id[:-8]}00000000"))
     (damaged / "run.json").write_text("")
     monkeypatch.setattr("actbench.training.compat.Run", opened := mock.Mock(wraps=Run))

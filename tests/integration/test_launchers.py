@@ -37,7 +37,7 @@ def task(tiny_recipe, runs):
 
     def make(*changes):
         recipe = load_recipe(path, changes)
-        name = plan(recipe, runs, print).folder.name
+        name = plan(recipe, runs).folder.name
         return Task(name, (name,), recipe)
 
     return make

@@ -6,6 +6,7 @@ import time
 
 from actbench.config import load_recipe
 from actbench.errors import silent
+from actbench.messages import sent_to
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from support.commands import Running
@@ -13,12 +14,14 @@ from support.commands import Running
 
 def plan_run(recipe, *overrides, runs="runs", say=silent):
     """The plan of the recipe's file, whose runs are in a folder beside it."""
-    return plan(load_recipe(recipe, overrides), recipe.parent / runs, say)
+    loaded = load_recipe(recipe, overrides)
+    with sent_to(say):
+        return plan(loaded, recipe.parent / runs)
 
 
 def train(recipe, *overrides, runs="runs"):
     """Trains that plan to its end, or resumes it."""
-    return pretrain(plan_run(recipe, *overrides, runs=runs), resume=True, say=silent)
+    return pretrain(plan_run(recipe, *overrides, runs=runs), resume=True)
 
 
 def rows_of(folder):

@@ -38,7 +38,7 @@ def further_recipe(parent, corpus_file, *changes):
 
 
 def trained(recipe, runs):
-    return pretrain(plan(recipe, runs, silent), resume=True, say=silent)
+    return pretrain(plan(recipe, runs), resume=True)
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +92,8 @@ def test_a_stored_run_with_cut_positions_keeps_its_name_opens_and_is_warned_of(f
     recipe = further_recipe(parent, corpus_file)
     as_released = recipe.model_copy(update={"start": recipe.start.model_copy(update={"positions": None})})
     stored = trained(as_released, tmp_path)
-    planned = plan(recipe, tmp_path, (messages := []).append)
+    with sent_to((messages := []).append):
+        planned = plan(recipe, tmp_path)
     assert planned.folder == stored.folder and stored.id == child.id
     assert planned.recipe.context_length == len(load(stored).positions.weight) == SHORT
     assert any(f"has only {SHORT} of its parent's {LENGTH} positions" in message for message in messages)

@@ -10,7 +10,6 @@ import pytest
 
 from actbench.config import load_recipe
 from actbench.data.tasks.base import Example, TaskData
-from actbench.errors import silent
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from support.toy_finetuning import SCORES, finetuned
@@ -33,7 +32,7 @@ def trained(case, corpus_file, runs, *changes):
     on_cpu = ["hardware.device=cpu", "hardware.precision=fp32"]
     text = f"corpus={{source: files, files: [{corpus_file}]}}"
     recipe = load_recipe(Path(name), [f"model.activation.name={activation}", text, *briefly, *on_cpu, *changes])
-    return pretrain(plan(recipe, runs, silent), resume=False, say=silent)
+    return pretrain(plan(recipe, runs), resume=False)
 
 
 def losses(run):

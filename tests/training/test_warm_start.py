@@ -63,14 +63,14 @@ def test_an_activation_that_stays_keeps_what_it_has_learned(tiny_recipe, tmp_pat
 def test_runs_that_continue_one_parent_with_different_activations_are_a_pair(decoder, tiny_recipe, tmp_path):
     path = tiny_recipe("gpt", budget={"steps": 1})
     recipes = (warm_start_recipe(path, changes, decoder) for changes in ([], ["model.activation.name=relu"]))
-    runs = [pretrain(plan(recipe, tmp_path / "runs", print), resume=False, say=print) for recipe in recipes]
+    runs = [pretrain(plan(recipe, tmp_path / "runs"), resume=False) for recipe in recipes]
     assert compare(*runs)["why"] == "a pair: they differ in the activation alone"
 
 
 def test_a_further_trained_run_is_archived_with_its_parent_and_measured_without_it(decoder, tiny_recipe, tmp_path):
     runs = shutil.copytree(decoder.folder, tmp_path / "runs" / decoder.id).parent
     recipe = warm_start_recipe(tiny_recipe("gpt", budget={"steps": 1}), [], Run(runs / decoder.id))
-    run = pretrain(plan(recipe, runs, print), resume=False, say=print)
+    run = pretrain(plan(recipe, runs), resume=False)
     done = command("runs", "export", run.folder, "--with-parents", "-o", tmp_path / "both.tar", "--json")
     assert set(json.loads(done.stdout)["runs"]) == {run.id, decoder.id}
     shutil.rmtree(runs / decoder.id)

@@ -11,7 +11,7 @@ from torch import nn
 from actbench.activations import create
 from actbench.activations.whitening import WHITENING, whiten_gradients, whitened_step, whitening_matrix
 from actbench.analysis.cohorts import cohorts
-from actbench.errors import Interrupted, silent
+from actbench.errors import Interrupted
 from actbench.evaluation.load import load, load_any
 from actbench.store import Run, identity_hash
 from actbench.training.plan import plan
@@ -216,7 +216,7 @@ def test_further_training_has_both_by_default_only_where_swapped_coefficients_le
     assert settings(gelu) == settings(gelu, "model.activation.name=relu") == settings(encoder) == {}
     assert settings(gelu, RAF, "optimizer.activation={whiten: false, clip_apart: false}") == {}
     assert settings(gelu, RAF, "optimizer.activation.frozen=true") == {"frozen": True}
-    further = pretrain(plan(recipe(gelu, RAF), tmp_path / "runs", silent), resume=False, say=silent)
+    further = pretrain(plan(recipe(gelu, RAF), tmp_path / "runs"), resume=False)
     assert settings(further) == BOTH and plans(further, tmp_path)[0].settings.activation_whiten
 
 
@@ -224,7 +224,7 @@ def test_a_run_remembers_a_swap_whose_coefficients_were_frozen(tiny_recipe, tmp_
     path = tiny_recipe(budget={"steps": 1})
     parent = train(path)
     recipe = warm_start_recipe(path, [RAF, "optimizer.activation.frozen=true"], parent)
-    frozen = pretrain(plan(recipe, tmp_path / "runs", silent), resume=False, say=silent)
+    frozen = pretrain(plan(recipe, tmp_path / "runs"), resume=False)
     as_released = Run(frozen.folder)
     del as_released.info["swapped"]
     assert has_swapped_activation(as_released)

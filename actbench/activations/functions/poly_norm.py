@@ -17,7 +17,6 @@ from torch import Tensor, nn
 from actbench.activations.base import horner
 from actbench.activations.eager import EagerForm, horner_in_place, power_sums
 from actbench.activations.functions.row_norm import SAFE_EPS, SAFE_ORDER, Eps, Norm, RowNorm
-from actbench.activations.functions.row_norm import ZHUO as ZHUO  # users' files import it from here
 from actbench.activations.plain_code import Code, powers, weighted_sum
 from actbench.activations.registry import register
 

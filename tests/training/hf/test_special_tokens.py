@@ -9,7 +9,6 @@ from tokenizers import Tokenizer, decoders, models, pre_tokenizers, processors
 
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.special_tokens import SpecialTokens, declared, record, recorded
-from actbench.errors import silent
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load
 from actbench.evaluation.text import Text
@@ -48,8 +47,8 @@ def llama(tmp_path_factory):
 
 
 def trained_further(run, recipe):
-    planned = plan(warm_start_recipe(recipe, ["budget.steps=1"], run), recipe.parent / "runs", silent)
-    return planned, pretrain(planned, resume=False, say=silent)
+    planned = plan(warm_start_recipe(recipe, ["budget.steps=1"], run), recipe.parent / "runs")
+    return planned, pretrain(planned, resume=False)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,6 @@ from unittest import mock
 import pytest
 
 from actbench.analysis.cohorts import cohorts
-from actbench.errors import silent
 from actbench.store import Run
 from actbench.training import loop, plan
 from actbench.training.finetuning import finetune
@@ -126,7 +125,7 @@ def test_fine_tuning_trains_on_too(encoder, tmp_path, capsys, where, call):
 
 def train_with_a_failing_compiler(recipe, where):
     with failing_compiler(where, call=14):
-        pretrain(plan_run(recipe), resume=True, say=silent)
+        pretrain(plan_run(recipe), resume=True)
 
 
 @pytest.mark.slow

@@ -16,7 +16,6 @@ import torch
 from actbench.config import load_recipe
 from actbench.config.schema import HardwareSection, OptimizerSection
 from actbench.data.keys import keyed_generator, keyed_generators
-from actbench.errors import silent
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.report.caveats import caveats
@@ -148,7 +147,7 @@ def test_a_resumed_run_keeps_its_kind_of_dropout_and_a_report_says_if_kinds_diff
     def trained(fused, runs, *changes):
         planned = plan_run(recipe, *changes, runs=runs)
         planned = replace(planned, hardware=replace(planned.hardware, fused_dropout=fused))
-        return pretrain(planned, resume=True, say=silent)
+        return pretrain(planned, resume=True)
 
     whole = {}
     for fused in (False, True):
@@ -178,7 +177,7 @@ def test_the_next_steps_batches_are_built_while_a_step_is_taken(tiny_recipe, mon
 
     monkeypatch.setattr(planned.stream, "batch", announced)
     monkeypatch.setattr(Loop, "forward_backward", waiting)
-    pretrain(replace(planned, hardware=replace(planned.hardware, threads=2)), resume=False, say=silent)
+    pretrain(replace(planned, hardware=replace(planned.hardware, threads=2)), resume=False)
     assert not any(thread.name.startswith("batches") for thread in threading.enumerate())
 
 
