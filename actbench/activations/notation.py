@@ -11,12 +11,15 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from actbench.activations.registry import plain_name, refuse_formula
+from actbench.activations.registry import available, plain_name, refuse_formula
+from actbench.activations.spelling import spelt_as
 from actbench.errors import BadInput, Problem
 
 RESERVED = ("matched_scale", "name")  # a recipe has these keys beside the options
 WITH_INNER = ("glu", "polycom")  # their option `inner` names another activation
 WITH_INIT = ("raf", "rbf")  # and so may their option `init`
+# With their default options, these built-in activations and torch's classes of the same name are one function.
+ALSO_IN_TORCH = ("elu", "gelu", "mish", "relu", "selu", "sigmoid", "silu", "softplus", "tanh")
 YAML_WORDS = {"true": True, "false": False, "null": None}  # recipes and the manual spell these values so
 
 
@@ -54,6 +57,13 @@ def with_plain_name(text: str) -> str:
     """The text with its name as it is registered: "raf(degrees=[3, 2])" for "RAF(degrees=[3, 2])"."""
     name = text.partition("(")[0].rstrip()
     return plain_name(name) + text.removeprefix(name)
+
+
+def prefer_built_in(name: str, options: Mapping[str, Any]) -> str:
+    """Returns "gelu" for "GELU", so that both name one run. With options, such a name means torch's class."""
+    if options or name in available():
+        return name
+    return spelt_as(name, ALSO_IN_TORCH)
 
 
 def outer_name_and_options(text: str, others: Mapping[str, Any] | None) -> tuple[str, dict[str, Any]]:

@@ -12,7 +12,7 @@ from actbench.activations import canonical, source_file
 from actbench.activations.arguments import per_layer
 from actbench.activations.custom.execution import COPY
 from actbench.activations.custom.sources import Sources, sources
-from actbench.activations.notation import name_and_options
+from actbench.activations.notation import name_and_options, prefer_built_in
 from actbench.activations.registry import is_import_path
 from actbench.activations.spelling import spelt_as
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, Selector, layers_text
@@ -36,7 +36,7 @@ def activation_spec(text: str) -> ActivationSpec:
     file = source_file(name)
     if file is not None:
         name = f"{file.resolve()}:{name.rpartition(':')[2]}"
-    return ActivationSpec(name=name, **options)
+    return ActivationSpec(name=prefer_built_in(name, options), **options)
 
 
 def slot_names(family: str, n_layers: int) -> list[str]:
