@@ -24,7 +24,8 @@ DATA_PATH_KEYS: dict[str, Any] = {
     },
     "tokenizer": {"file"},
     "validation": {"sets"},
-    "start": {"run", "positions"},  # the weights decide both
+    # The weights decide the positions. `skipped_sequences` differs between seeds, which must stay comparable.
+    "start": {"run", "positions", "skipped_sequences"},
 }
 # Keys of `hardware` that change how a run is computed but affect its result only through rounding in sums.
 EXECUTION_KEYS = ("strategy", "devices", "nodes", "checkpoint_activations", "peak_tflops")
@@ -36,6 +37,8 @@ def recipe_identity(recipe: Recipe) -> dict[str, Any]:
     identity = recipe.model_dump(mode="json", exclude_defaults=True, exclude=LEFT_OUT)
     if not identity.get("hardware"):
         identity.pop("hardware", None)
+    if recipe.start and recipe.start.skipped_sequences:
+        identity["start"]["skipped_sequences"] = recipe.start.skipped_sequences
 
     # Two recipes may write one placement in different ways, so every slot is listed.
     placed = placement(recipe.model)

@@ -33,6 +33,7 @@ from actbench.errors import BadInput
 from actbench.store import Run, RunWriter
 from actbench.store.run import subfolders
 from actbench.training.identity import CodeHashes, Identity, code_hashes, name_prefix, pretraining_identity, run_name
+from actbench.training.lineage import first_sequence, sequences_read
 
 if TYPE_CHECKING:
     from actbench.data.facts import SetFacts
@@ -274,7 +275,16 @@ def corrected_faults(run: Run) -> list[str]:
             faults.append("only some weights drawn as released")
     if has_wrong_mixture_weights(run.pretraining):
         faults.append("the mixture weights of another recipe")
+    if recipe.get("start") and _repeats_its_parent(run.pretraining):
+        faults.append("the batches of its parent")
     return faults
+
+
+def _repeats_its_parent(run: Run) -> bool:
+    """Whether further training read the batches of an earlier training again, in their order."""
+    if run.kind != "pretrain" or first_sequence(run.recipe):
+        return False
+    return sequences_read(run.recipe, run.info["data"], run.folder.parent) > 0
 
 
 def has_wrong_mixture_weights(run: Run) -> bool:

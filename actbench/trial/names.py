@@ -39,8 +39,8 @@ def without_later_keys(recipe: Recipe) -> str:
     sections = recipe.model_dump(mode="json")
     changed = recipe.model_dump(exclude_defaults=True)
     del sections["finetuning"]  # a trial fine-tunes nothing
-    if recipe.start is not None and recipe.start.positions is None:
-        del sections["start"]["positions"]
+    if recipe.start is not None:
+        sections["start"] = recipe.start.model_dump(mode="json", exclude_none=True)
     for section, key in LATER_KEYS:
         if key not in changed.get(section, {}):
             sections[section].pop(key, None)
