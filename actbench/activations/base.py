@@ -19,7 +19,7 @@ Sharing = Literal["layer", "channel"] | Annotated[int, Field(ge=1, le=65536)]
 LOW_PRECISION = (torch.bfloat16, torch.float16)
 PROBES = 8  # number of elements averaged to plot a row-wise function
 BUILT_ON_META = (
-    "this activation was constructed on the meta device, so to_empty leaves its coefficients uninitialised: "
+    "this activation was constructed on the meta device, so to_empty leaves its coefficients as NaN: "
     "load them, or build it with actbench.activations.create"
 )
 
@@ -108,7 +108,8 @@ class Activation(nn.Module):
         elif old.is_meta and not new.is_meta:
             if name in self.values_off_meta:
                 _fill(new, self.values_off_meta[name])
-            else:
+            elif new.is_floating_point():  # until they are loaded, they must not pass for coefficients
+                new.detach().fill_(torch.nan)
                 warnings.warn(BUILT_ON_META, stacklevel=1)
 
     @property

@@ -1,11 +1,12 @@
-"""Checks a recipe's activations before training: whether they fit their slots, and whether a run can keep them."""
+"""Checks a recipe's activations before training: whether they train as meant, and whether a run can keep them."""
 
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
 
 from actbench.activations import Activation, code_hash, get
-from actbench.activations.arguments import BLOCK_HINT, PER_LAYER, is_plain
+from actbench.activations.arguments import BLOCK_HINT, PER_LAYER
 from actbench.activations.custom import faults
+from actbench.activations.custom.check import check_for_comparison
 from actbench.activations.custom.rehearsal import rehearse
 from actbench.activations.custom.sources import sources
 from actbench.activations.options import create_with, looks_like_block
@@ -18,34 +19,63 @@ from actbench.config.schema import BertSection, GptSection
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
 from actbench.nn.width import excess_parameters, matched_block, widths
-from actbench.training.block_notes import block_warnings
+from actbench.training.block_notes import block_faults, block_warnings
 
 MAX_LENGTH = 256  # of the sequences here, on a CPU; training tests the model at its full length
-NOT_SAVED = "and no checkpoint saves it: a run that is resumed or loaded begins with its first value again"
-CHANGES_BUFFERS = (
-    "changes its buffers at every call, even where it is frozen. So its results depend on checkpoint_activations and "
-    "the number of devices, which a run's id leaves out. Figures show it with its initial buffers"
-)
+NOT_SAVED = "at every call, and no checkpoint would save it"
 
 
 def check_activations(recipe: Recipe) -> None:
-    """Raises BadInput for an activation that does not fit its slot, and warns of faults in a user's own."""
+    """Raises BadInput for an activation that does not fit its slot, and for a user's that would not train as meant."""
     widths(recipe.model)
-    placed = placement(recipe.model)
-    last_slots = {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}
-    for name, slot in last_slots.items():
-        spec = placed[slot]
+    for name, (slot, spec) in _users_activations(recipe.model).items():
         cls: type = get(name)
-        for warning in _warnings(recipe.model, slot, recipe.batch.length, cls):
+        if problems := _faults(recipe.model, slot, recipe.batch.length, cls):
+            raise BadInput(problems)
+        if code_hash(name, options=spec.options) is None:
+            message = "has no source file, so an edit to it would reuse the old runs"
+            raise BadInput(Problem(message, key=name, hint="put it in a file, and name it as file.py:its_name"))
+        _check_hardware(recipe, slot)
+        for warning in _warnings(recipe.model, slot, cls):
             log.warning(warning)
-        if spec.is_block and recipe.hardware.strategy == "fsdp":
-            _check_sharding(spec, recipe.model.d_model)
         for key in unset_indices(recipe.model, name):
             log.warning(f"{name} keeps its default {key} in every layer ({key}: {PER_LAYER} gives each its index)")
-        if code_hash(name, options=spec.options) is None:
-            log.warning(f"{name} has no source file, so an edit to it makes no new run (put it in a file)")
     for name, caveat in scale_caveats(recipe.model).items():
         log.warning(f"{name}: {caveat}")
+
+
+def check_comparable(model: BertSection | GptSection) -> None:
+    """Raises BadInput if a user's activation fails one of the checks that `try` makes. They are for studies too."""
+    for name, (_, spec) in _users_activations(model).items():
+        if not name.startswith("actbench."):  # the shipped studies' controls
+            check_for_comparison(name, spec.options, name)
+
+
+def _users_activations(model: BertSection | GptSection) -> dict[str, tuple[str, ActivationSpec]]:
+    """The last slot of each, and its activation there, by name."""
+    return {spec.name: (slot, spec) for slot, spec in placement(model).items() if not is_built_in(spec.name)}
+
+
+def _builder(model: BertSection | GptSection, slot: str) -> tuple[Callable[[], Activation], int]:
+    """A function that builds the slot's activation or block, and the width of its inputs."""
+    spec = placement(model)[slot]
+    if spec.is_block:
+        return matched_block(model, spec).blueprint.build, model.d_model
+    width = widths(model)[slot]
+    return partial(create_with, spec.name, spec.options, width), width
+
+
+def _check_hardware(recipe: Recipe, slot: str) -> None:
+    """Raises BadInput where the result would depend on a key of `hardware` that a run's name leaves out."""
+    spec, hardware = placement(recipe.model)[slot], recipe.hardware
+    if spec.is_block and hardware.strategy == "fsdp":
+        _check_sharding(spec, recipe.model.d_model)
+    if hardware.checkpoint_activations or hardware.processes > 1:
+        build, width = _builder(recipe.model, slot)
+        if faults.changes_buffers(build(), width):
+            message = "changes its buffers at every call, so each pass must see a whole micro-batch, once"
+            hint = "train on one device, without hardware.checkpoint_activations"
+            raise BadInput(Problem(message, key=spec.name, hint=hint))
 
 
 def _check_sharding(block: ActivationSpec, d_model: int) -> None:
@@ -56,53 +86,51 @@ def _check_sharding(block: ActivationSpec, d_model: int) -> None:
 
 
 @lru_cache  # a study asks for every run; `cls` is in the key because a user may edit the file
-def _warnings(model: BertSection | GptSection, slot: str, length: int, cls: type) -> list[str]:
-    """Returns the faults of a user's activation in that slot. Raises BadInput for those that forbid training."""
+def _faults(model: BertSection | GptSection, slot: str, length: int, cls: type) -> list[Problem]:
+    """Returns what forbids training a user's activation in that slot."""
+    spec = placement(model)[slot]
+    build, width = _builder(model, slot)
+    if changed := sorted(faults.changed_settings(build(), width)):  # no other test could be trusted after such a call
+        return [Problem(f"each call changes {changed[0]} for the whole model", key=spec.name, hint="remove that")]
+    found = list(_observed_faults(build, width, min(length, MAX_LENGTH)))
+    if spec.is_block:
+        found += block_faults(model, matched_block(model, spec))
+    return [Problem(fault, key=spec.name) for fault in found]
+
+
+def _observed_faults(build: Callable[[], Activation], width: int, length: int) -> Iterator[str]:
+    """Calls the activation on example inputs. Each test gets a new module, since it may change it."""
+    if any(faults.mixes_tokens(build, width, length, training=training) for training in (False, True)):
+        yield faults.MIXES_TOKENS
+    elif faults.means_other_axis(build(), width):
+        yield faults.OTHER_AXIS
+    for attribute in faults.unsaved_state(build(), width):
+        yield f'changes self.{attribute} {NOT_SAVED}: use self.register_buffer("{attribute}", ...)'
+    for parameter in faults.unreached_parameters(build(), width):
+        yield f"{parameter} {faults.NO_GRADIENT}"
+    if faults.has_unregistered_parameters(build(), width):
+        yield faults.UNREGISTERED
+
+
+@lru_cache
+def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str]:
+    """Returns what a user may not expect of their activation in that slot, although it trains as it is written."""
     spec = placement(model)[slot]
     name = spec.name
+    build, width = _builder(model, slot)
     warnings: list[str] = []
-    build: Callable[[], Activation]
     if spec.is_block:
-        custom = matched_block(model, spec)
-        width, build = model.d_model, custom.blueprint.build
-        warnings += block_warnings(model, spec, custom)
-    else:
-        width = widths(model)[slot]
-        build = partial(create_with, name, spec.options, width)
-        if slot != POOLER and looks_like_block(name, spec.options):
+        warnings += block_warnings(model, spec, matched_block(model, spec))
+    elif slot != POOLER:
+        if looks_like_block(name, spec.options):
             warnings.append(f"{name} has matrices of its own, and is put between two more ({BLOCK_HINT})")
-        if slot != POOLER and (excess := excess_parameters(model, spec, width)):
+        if excess := excess_parameters(model, spec, width):
             warnings.append(
                 f"the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's"
             )
-
-    if changed := sorted(faults.changed_settings(build(), width)):
-        raise BadInput(Problem(f"each call changes {changed[0]} for the whole model", key=name, hint="remove that"))
-    mixes = partial(faults.mixes_tokens, build, width, min(length, MAX_LENGTH))
-    in_evaluation = mixes(training=False)
-    if in_evaluation or mixes(training=True):
-        is_like_batch_norm = not in_evaluation and faults.changes_buffers(build(), width)
-        # Plain code receives all sequences as one. An `Activation` may keep them apart, and only look back.
-        if is_plain(cls) and model.family == "gpt" and not is_like_batch_norm:
-            raise BadInput(f"{name} {faults.MIXES_TOKENS}")
-        warnings.append(f"{name} {faults.MIXES_TOKENS}")
-    return [*warnings, *_oddities(name, build, width)]
-
-
-def _oddities(name: str, build: Callable[[], Activation], width: int) -> Iterator[str]:
-    """Calls the activation on example inputs. Each test gets a new module, since it may change it."""
-    if faults.means_other_axis(build(), width):
-        yield f"{name} {faults.OTHER_AXIS}"
-    if faults.changes_buffers(build(), width):
-        yield f"{name} {CHANGES_BUFFERS}"
-    for attribute in faults.counting_attributes(build(), width):
-        yield f"{name} changes self.{attribute} at every call, {NOT_SAVED}"
-    for parameter in faults.unreached_parameters(build(), width):
-        yield f"{name}: {parameter} {faults.NO_GRADIENT}"
-    if faults.has_unregistered_parameters(build(), width):
-        yield f"{name} {faults.UNREGISTERED}"
-    for key, tensor in faults.loose_tensors(build()).items():
-        yield f"{name}: {faults.loose_tensor_message(key, tensor)}"
+    for key, tensor in faults.loose_tensors(build()).items():  # constants, which fail only on a GPU
+        warnings.append(f"{name}: {faults.loose_tensor_message(key, tensor)}")
+    return warnings
 
 
 def check_copies(recipe: Recipe) -> None:

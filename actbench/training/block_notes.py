@@ -97,17 +97,21 @@ def bias_remedy(model: BertSection | GptSection) -> str:
     return option or WITHOUT_BIASES
 
 
+def block_faults(model: BertSection | GptSection, custom: CustomBlock) -> Iterator[str]:
+    """Yields what would make any comparison with the block wrong, each with its remedy."""
+    if reason := why_not_comparable(custom.blueprint):
+        yield reason
+    elif model.family == "gpt" and model.init_outputs == "zero" and not learns_from_zero(custom.blueprint):
+        reason = "cannot learn if its output starts at zero, as that of the built-in block does"
+        yield f"{reason} (to start both alike: --set model.init_outputs=scaled)"
+
+
 def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom: CustomBlock) -> Iterator[str]:
-    """Yields what would make a comparison with the block unfair, each with its remedy."""
+    """Yields in what the block differs from the built-in one without being wrong, each with the way to change it."""
     blueprint = custom.blueprint
-    if reason := why_not_comparable(blueprint):
-        yield f"{spec.name} {reason}"
     if is_noisy(blueprint):
         hint = option_against(blueprint, is_noisy) or "if that is a kind of dropout, take it out"
         yield f"{spec.name} is random in training, and the built-in block is not ({hint})"
-    if model.family == "gpt" and model.init_outputs == "zero" and not learns_from_zero(blueprint):
-        reason = "has a path with no last matrix that could learn from zero, so only the built-in block's starts there"
-        yield f"{spec.name} {reason} (to start both alike: --set model.init_outputs=scaled)"
 
     target = parameters(model, GELU, model.d_ff)
     excess = count_of(custom) / target - 1

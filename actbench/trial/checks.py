@@ -3,7 +3,7 @@
 from typing import Any
 
 from actbench.activations import code_hash
-from actbench.activations.custom.check import check
+from actbench.activations.custom.check import check_for_comparison
 from actbench.analysis.comparisons import sizes_differ
 from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS
 from actbench.config.model import NO_FEED_FORWARD
@@ -22,7 +22,6 @@ from actbench.trial.request import RUNG_KEYS, Trial
 from actbench.trial.scales import Scaled
 from actbench.trial.settings import HIGHER_RUNGS
 
-CHECKS = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # those that a comparison needs
 MAX_SIZES = 4
 
 
@@ -123,12 +122,7 @@ def _check_options(trial: Trial) -> None:
 
 def _check_activations(trial: Trial) -> None:
     for text, spec in trial.specs.items():
-        failed = [verdict for verdict in check(spec.name, spec.options, CHECKS) if verdict.status == "fail"]
-        if failed:
-            hint = f"for details: actbench activations check {text.partition('(')[0]}"
-            if spec.is_block or failed[0].check == "block":  # the verdict ends with what to do
-                hint = ""
-            raise BadInput(Problem(f"{failed[0].check}: {failed[0].words}", text, hint=hint))
+        check_for_comparison(spec.name, spec.options, text)
     baseline, *others = trial.specs.values()
     for spec in others:
         if spec.name == baseline.name or short_name(spec.name) != short_name(baseline.name):

@@ -10,6 +10,7 @@ from actbench.activations.custom.check import check
 from actbench.config import load_recipe
 from actbench.config.placement import as_recorded
 from actbench.config.schema import OptimizerSection
+from actbench.errors import BadInput
 from actbench.messages import sent_to
 from actbench.nn.build import build
 from actbench.nn.corrected import as_trained
@@ -58,8 +59,11 @@ def complaints(recipe_with):
     def complaints(spec):
         messages = [f"{message} ({hint})" for _, message, hint in option_problems(spec.name, spec.options, 32)]
         if not messages:
-            with sent_to(messages.append):
-                check_activations(recipe_with(spec))
+            try:
+                with sent_to(messages.append):
+                    check_activations(recipe_with(spec))
+            except BadInput as error:
+                return [str(problem) for problem in error.problems]
         return messages
 
     return complaints
@@ -136,9 +140,7 @@ def test_a_last_matrix_that_could_not_learn_from_zero_does_not_start_there(tiny_
     changes = {"activation": block(name).model_dump(), "init_outputs": "zero"}
     recipe = load_recipe(tiny_recipe("gpt", model=changes))
     assert build(recipe.model, 9, 9, 0).layers[0].feed_forward.block.module.wo.weight.any()
-    with sent_to((messages := []).append):
-        check_activations(recipe)
-    assert messages[0].endswith("--set model.init_outputs=scaled)")
+    assert refusal(check_activations, recipe).endswith("--set model.init_outputs=scaled)")
 
 
 @pytest.mark.slow
@@ -176,6 +178,7 @@ def test_what_no_option_mends_is_named(complaints, recipe_with):
     assert "self.wi.offsets is a tensor" in complaints(block("LooseTensor"))[0]
     assert complaints(block("StartsAtZero"))[0].endswith("--set model.d_ff=128)")
     assert "mixes tokens" in refusal(check_activations, recipe_with(block("LooksAhead")))
+    assert "residual path" in refusal(check_activations, recipe_with(block("Skip")))
 
 
 @pytest.mark.parametrize(

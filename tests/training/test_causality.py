@@ -65,12 +65,18 @@ def recipe(write, tiny_recipe):
     return tiny_recipe("gpt", budget={"steps": 2})
 
 
+@pytest.fixture
+def unchecked(monkeypatch):
+    """Lets code past the test before training, as if it mixed tokens only later."""
+    monkeypatch.setattr("actbench.training.activation_checks._faults", lambda *_: [])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "step"),
     [("model.activation.ahead=1", 0), ("model.activation.ahead=30", 0), ("model.init_outputs=zero", 2)],
 )
-def test_a_leak_fails_the_run_as_soon_as_it_shows(recipe, change, step):
+def test_a_leak_fails_the_run_as_soon_as_it_shows(recipe, unchecked, change, step):
     with pytest.raises(Leaked, match=f"Shift lets the model see later tokens: at step {step}"):
         train(recipe, SHIFT, change)
     run = Run(the_run(recipe.parent / "runs"))
@@ -88,7 +94,7 @@ def test_the_model_is_tested_without_dropout_and_keeps_its_mode(training):
 
 
 @pytest.mark.slow
-def test_looking_back_is_no_leak(recipe):
+def test_looking_back_is_no_leak(recipe, unchecked):
     assert train(recipe, SHIFT, "model.activation.ahead=-1").status == "finished"
 
 
@@ -100,19 +106,18 @@ def test_noise_in_evaluation_is_no_leak(recipe):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["FromZero", "InTraining"])
+@pytest.mark.parametrize("name", ["Shift", "FromZero", "InTraining"])
 def test_a_leak_that_a_new_model_hides_is_found_before_training(recipe, name):
     assert "mixes tokens" in refusal(plan_run, recipe, f"model.activation.name=leaky.py:{name}")
 
 
 @pytest.mark.slow
-def test_code_that_means_the_tokens_by_axis_1_is_warned_of(recipe):
-    plan_run(recipe, "model.activation.name=leaky.py:previous", say=(messages := []).append)
-    assert "axis 1 holds the features" in messages[0]
+def test_code_that_means_the_tokens_by_axis_1_is_refused(recipe):
+    assert "write dim=-1" in refusal(plan_run, recipe, "model.activation.name=leaky.py:previous")
 
 
 @pytest.mark.slow
-def test_one_seed_that_leaks_discredits_the_others(recipe, monkeypatch):
+def test_one_seed_that_leaks_discredits_the_others(recipe, unchecked, monkeypatch):
     baseline = train(recipe, "model.activation.name=gelu")
     with pytest.raises(Leaked):
         train(recipe, SHIFT, "seed=1")

@@ -42,6 +42,7 @@ from actbench.errors import BadInput, Problem, rewriting_problems
 
 LENGTH = 64  # of the sequences in which tokens must stay apart
 BATCH_SHAPES = ((), (5,), (2, 3))  # the axes before F
+FOR_COMPARISON = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # of `try` and of studies
 FOR_BLOCKS = ("shape", "rows", "repeatable", "state", "compile")  # the others are about a function's values
 AS_BLOCK = f"if it is a whole feed-forward block, give --block to try, or the option {BLOCK}=true; or {ONLY_THE_GATE}"
 IN_FP64 = ("state", "gradient", "backward", "bf16", "fp16")  # the checks that run the activation in fp64
@@ -96,6 +97,17 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     elif missing and only is None:
         verdicts.append(Verdict("description", "note", f"no {' and no '.join(missing)}"))
     return verdicts
+
+
+def check_for_comparison(name: str, options: Mapping[str, Any], as_typed: str) -> None:
+    """Raises BadInput for the first failure among the checks that a comparison needs."""
+    for verdict in check(name, options, FOR_COMPARISON):
+        if verdict.status != "fail":
+            continue
+        hint = f"for details: actbench activations check {as_typed.partition('(')[0]}"
+        if is_block(options) or verdict.check == "block":  # the verdict ends with what to do
+            hint = ""
+        raise BadInput(Problem(f"{verdict.check}: {verdict.words}", as_typed, hint=hint))
 
 
 def _block_verdict(subject: Subject) -> Verdict:
@@ -167,7 +179,7 @@ def _rows(subject: Subject) -> str:
     if any(column != 5 for _, column in changed) and not module.whole_row:
         raise Finding("an element's output depends on the rest of its row: set whole_row = True")
     if means_other_axis(subject.make(), subject.width):
-        raise Finding(f"it {OTHER_AXIS}", "note")
+        raise Finding(f"it {OTHER_AXIS}")
     return "row-wise" if module.whole_row else "element-wise"
 
 

@@ -22,13 +22,16 @@ if TYPE_CHECKING:
 
     from actbench.activations.base import Activation
 
-MIXES_TOKENS = "mixes tokens, which would leak future tokens in a decoder: work on dim=-1 alone"
+MIXES_TOKENS = "mixes tokens, which would leak future tokens in a GPT: work on dim=-1 alone"
 UNREGISTERED = "uses a parameter that is neither trained nor saved: make it an attribute, or use nn.ParameterList"
-NO_GRADIENT = "gets no gradient, so it never learns: use it as a tensor, without .item(), float() or .detach()"
+NO_GRADIENT = (
+    "gets no gradient, so it never learns: use it as a tensor, without .item(), float() or .detach(), "
+    "or give it requires_grad=False"
+)
 TOO_LATE = "too late to be trained or loaded: make it in __init__, whose argument `width` receives the width"
 OTHER_AXIS = (
-    "receives a matrix (tokens, F), in which axis 1 holds the features. If it was written for (B, T, F), it mixes "
-    "tokens, which an activation cannot do; if it means the features, write dim=-1"
+    "works on an axis that holds the features in (tokens, F), but the tokens in (B, T, F). If it means the features, "
+    "write dim=-1; an activation must not mix tokens"
 )
 ROUNDING = 1e-4  # relative to a tensor's largest value
 MANY_ROWS = 1024  # enough to reach the experts of a mixture
@@ -210,17 +213,25 @@ def changes_buffers(activation: Activation, width: int) -> bool:
     return not all(map(torch.equal, before, activation.buffers()))
 
 
-def counting_attributes(activation: Activation, width: int) -> list[str]:
-    """The plain numbers that change with every call in training, as a count of steps does. No checkpoint has them."""
+def unsaved_state(activation: Activation, width: int) -> list[str]:
+    """The attributes that change with every call in training, as a count of steps does, and are in no state dict."""
+    from torch import Tensor
 
-    def numbers_after_a_call() -> dict[str, object]:
+    def after_a_call() -> dict[str, str]:
         with seeded():
             activation(*example_inputs(activation, width))
-        attributes = {name: value for module in activation.modules() for name, value in vars(module).items()}
-        return {name: value for name, value in attributes.items() if isinstance(value, int | float)}
+        saved = {id(tensor) for tensor in activation.state_dict(keep_vars=True).values()}
+        values = {}
+        for module in activation.modules():
+            for name, value in (vars(module) | dict(module.named_buffers(recurse=False))).items():
+                if isinstance(value, int | float):
+                    values[name] = repr(value)  # as a number, nan would differ even from itself
+                elif isinstance(value, Tensor) and id(value) not in saved:
+                    values[name] = repr(value.tolist())
+        return values
 
-    first, second = numbers_after_a_call(), numbers_after_a_call()
-    return [name for name in first if repr(first[name]) != repr(second.get(name))]  # nan differs even from itself
+    first, second = after_a_call(), after_a_call()
+    return [name for name in first if first[name] != second.get(name)]
 
 
 def unreached_parameters(activation: Activation, width: int) -> list[str]:

@@ -7,6 +7,9 @@ from torch.nn import functional as F
 from actbench.activations import create
 from actbench.activations.base import Scale
 from actbench.activations.custom.check import check
+from actbench.config import load_recipe
+from actbench.training.activation_checks import check_activations
+from support.faults import refusal
 from support.pretraining import plan_run
 
 CODE = """import torch
@@ -21,6 +24,16 @@ class Counts(nn.Module):
     def forward(self, x):
         self.step += 1
         return F.relu(x)
+
+class Remembers(Counts):
+    persistent = True
+
+    def __init__(self):
+        nn.Module.__init__(self)
+        self.register_buffer("step", torch.zeros(()), self.persistent)
+
+class Forgets(Remembers):
+    persistent = False
 
 class Cut(nn.Module):
     def __init__(self):
@@ -50,10 +63,21 @@ def _file(write):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "words"), [("Counts", "changes self.step"), ("Cut", "gain gets no gradient")])
-def test_training_warns_of_it(tiny_recipe, name, words):
-    plan_run(tiny_recipe("gpt"), f"model.activation.name=odd.py:{name}", say=(messages := []).append)
-    assert [message for message in messages if message.startswith("warning") and words in message]
+@pytest.mark.parametrize(
+    ("name", "words"),
+    [("Counts", "changes self.step"), ("Forgets", "changes self.step"), ("Cut", "gain gets no gradient")],
+)
+def test_training_refuses_it(tiny_recipe, name, words):
+    assert words in refusal(plan_run, tiny_recipe("gpt"), f"model.activation.name=odd.py:{name}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hardware", ["{checkpoint_activations: true}", "{devices: 2, strategy: ddp}"])
+def test_a_count_in_a_buffer_trains_unless_the_hardware_would_change_it(tiny_recipe, hardware):
+    changes = ["model.activation.name=odd.py:Remembers"]
+    check_activations(load_recipe(tiny_recipe("gpt"), changes))
+    recipe = load_recipe(tiny_recipe("gpt"), [*changes, f"hardware={hardware}"])
+    assert "changes its buffers" in refusal(check_activations, recipe)
 
 
 def test_a_parameter_without_a_gradient_is_not_taken_for_a_surrogate():

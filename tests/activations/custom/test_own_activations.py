@@ -9,7 +9,9 @@ from actbench.activations.cost import flops_per_element
 from actbench.activations.custom.check import check
 from actbench.activations.custom.source_hash import definition_hash
 from actbench.config import load_recipe
+from actbench.messages import sent_to
 from actbench.nn.width import widths
+from actbench.training.activation_checks import check_activations
 from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.pretrain import pretrain
 from support.activation_values import EAGER_CHECKS
@@ -215,7 +217,6 @@ KINDS = [  # name, options, what it should compute
     ("in_fp32", {}, lambda x: F.leaky_relu(x - 0.59)),
     ("in_place", {}, F.silu),
     ("module", {}, lambda x: F.leaky_relu(x, 0.5)),
-    ("by_axis_1", {}, lambda x: x * x.softmax(-1)),
     ("capped", {}, lambda x: 30 * torch.tanh(x / 2)),
     ("top_k", {}, lambda x: x * (x > x.median(-1, keepdim=True).values)),
 ]
@@ -233,7 +234,7 @@ def test_plain_code_is_computed_as_written_and_passes_the_checks(name, options, 
     inputs = [torch.sin(torch.arange(192.0).view(2, 3, 32) + start) for start in range(1 + activation.gated)]
     torch.testing.assert_close(activation(*inputs), expected(*inputs))
     assert activation.name == name or name == "Overwrites"
-    assert activation.whole_row == (name in ("SoLU", "OfWidth32", "by_axis_1", "top_k"))
+    assert activation.whole_row == (name in ("SoLU", "OfWidth32", "top_k"))
     verdicts = check(f"plain.py:{name}", options, None if name == "SoLU" else EAGER_CHECKS)
     assert [verdict for verdict in verdicts if verdict.status == "fail"] == []
 
@@ -260,17 +261,18 @@ def test_code_that_cannot_train_is_refused_with_its_cause():
 
 
 @pytest.mark.slow
-def test_faults_that_spoil_a_comparison_get_a_warning(tiny_recipe):
-    for name, expected in {
-        "Centred": ["mixes tokens"],
-        "BatchNorm": ["mixes tokens", "changes its buffers"],
-        "InAList": ["neither trained nor saved"],
-        "WithMatrix": ["the sizes are not matched"],
-        "Noisy": [],
-        "two_inputs": [],
+def test_faults_that_would_spoil_a_run_are_refused_before_it(tiny_recipe):
+    for name, cause in {
+        "Centred": "mixes tokens",
+        "BatchNorm": "mixes tokens",
+        "InAList": "neither trained nor saved",
+        "by_axis_1": "write dim=-1",
     }.items():
-        plan_run(tiny_recipe("gpt"), f"model.activation.name=plain.py:{name}", say=(said := []).append)
-        warnings = [message for message in said if message.startswith("warning")]
+        for family in ("gpt", "bert"):
+            assert cause in refusal(plan_run, tiny_recipe(family), f"model.activation.name=plain.py:{name}")
+    for name, expected in {"WithMatrix": ["the sizes are not matched"], "Noisy": [], "two_inputs": []}.items():
+        with sent_to((warnings := []).append):
+            check_activations(load_recipe(tiny_recipe("gpt"), [f"model.activation.name=plain.py:{name}"]))
         assert all(text in warning for text, warning in zip(expected, warnings, strict=True)), name
     assert check("plain.py:InAList", only=["state"])[1].status == "fail"
     assert [each.status for each in check("plain.py:with_constant", only=["gradient", "bf16"])[1:]] == ["note"] * 2
@@ -364,12 +366,11 @@ def test_definitions_that_are_used_indirectly_are_hashed(code):
     assert definition_hash(code.encode(), "f") != definition_hash(code.replace("2", "3").encode(), "f")
 
 
-def test_an_activation_without_a_source_file_is_warned_of(tiny_recipe, monkeypatch):
+def test_an_activation_without_a_source_file_is_refused(tiny_recipe, monkeypatch):
     cell = type("Cell", (Activation,), {"compute": lambda self, x: x.relu(), "__module__": "builtins"})
     monkeypatch.setattr(registry, "_registered", dict(registry._registered))
     registry.register("cell")(cell)
-    plan_run(tiny_recipe("gpt"), "model.activation.name=cell", say=(said := []).append)
-    assert "cell has no source file" in said[0]
+    assert "has no source file" in refusal(plan_run, tiny_recipe("gpt"), "model.activation.name=cell")
 
 
 def test_a_run_named_by_the_hash_of_the_whole_file_is_still_found(tmp_path, tiny_recipe):
