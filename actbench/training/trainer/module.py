@@ -3,6 +3,7 @@
 import json
 import sys
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import torch
@@ -13,10 +14,12 @@ from actbench.config import Recipe
 from actbench.config.reading.resolve import read_recorded
 from actbench.data.tokens.batches import Batch, TrainingStream
 from actbench.errors import Diverged
+from actbench.nn.matmul import fastest_fp32_matmul
 from actbench.nn.moe.router import ROUTER_LOSSES
 from actbench.store.schema import data_record
 from actbench.training.module import RecipeModule, own_loss
 from actbench.training.optimization.any_model import is_users_model
+from actbench.training.optimization.muon import muon_dtype
 from actbench.training.optimization.optimizer import plain_adamw
 from actbench.training.runtime.distributed import World
 from actbench.training.trainer import checks, record
@@ -57,7 +60,12 @@ class TrainingModule(RecipeModule):
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
         """The loss of a micro-batch, with the routers' losses."""
-        return super().training_step(batch, self._earlier_batches + batch_index)
+        with self._fastest_matmul():
+            return super().training_step(batch, self._earlier_batches + batch_index)
+
+    def backward(self, loss: Tensor, *arguments: Any, **keywords: Any) -> None:
+        with self._fastest_matmul():
+            super().backward(loss, *arguments, **keywords)
 
     # The hooks of Lightning's Trainer, in the order in which it calls them.
 
@@ -65,6 +73,7 @@ class TrainingModule(RecipeModule):
         """Gives the Trainer the recipe's accumulation, unless it has its own. Refuses what it cannot follow."""
         trainer = self.trainer
         self.world = World(trainer.global_rank, trainer.world_size)
+        self.muon_dtype = muon_dtype(trainer.strategy.root_device.type, self._precision)
         self._end_stage()  # Lightning does not tear down after an exception
         self._stage = stage
         self._has_begun = False
@@ -158,11 +167,12 @@ class TrainingModule(RecipeModule):
             return
         checks.check_groups(trainer)
         autocast = trainer.precision_plugin.forward_context
-        self.begin_step(trainer.optimizers[0], self.global_step, self._progress, batch, autocast)
+        with self._fastest_matmul():
+            self.begin_step(trainer.optimizers[0], self.global_step, self._progress, batch, autocast)
         if self.recipe.looks_ahead:
             numbers = range(first, first + trainer.accumulate_grad_batches)
             batches = [trainer.train_dataloader.batch(number) for number in numbers]
-            with autocast():
+            with autocast(), self._fastest_matmul():
                 self.measure_expert_loads(trainer.strategy.batch_to_device(batches), first)
 
     def optimizer_step(
@@ -170,10 +180,11 @@ class TrainingModule(RecipeModule):
     ) -> None:
         """Ends a step and logs it. Raises Diverged rather than take a step that is not finite."""
         optimizer_closure()  # the forward and backward pass of the last micro-batch
-        grad_norm = self.clip(optimizer)
-        if grad_norm is None:
-            raise Diverged(f"the loss or its gradient is no longer finite at step {self.global_step + 1}")
-        self.take_step(optimizer)
+        with self._fastest_matmul():
+            grad_norm = self.clip(optimizer)
+            if grad_norm is None:
+                raise Diverged(f"the loss or its gradient is no longer finite at step {self.global_step + 1}")
+            self.take_step(optimizer)
 
         loss, *router_losses = torch.stack(self.losses).mean(0)
         self.losses.clear()
@@ -210,6 +221,10 @@ class TrainingModule(RecipeModule):
         while self._idle:
             self._idle.pop().requires_grad_(True)
 
+    def _fastest_matmul(self) -> AbstractContextManager[None]:
+        """The commands' kernels. Each hook sets them anew, since no hook could restore them after an exception."""
+        return fastest_fp32_matmul() if self.device.type == "cpu" else nullcontext()
+
     def _note_change(self, what: str, step: int) -> None:
         checks.warn(self.trainer, f"changed since the checkpoint, and followed from step {step + 1} on: {what}")
         record.note_departure(self._record, f"{what} changed after step {step}")
@@ -232,6 +247,11 @@ class TrainingModule(RecipeModule):
         if self._progress >= 1 or self.global_step == trainer.max_steps:
             trainer.should_stop = True
             trainer.fit_loop.min_epochs = 0  # `min_steps` sets it to 1, and the Trainer would then not stop here
+
+    @property
+    def _precision(self) -> str:
+        """The Trainer's, by a recipe's name for it."""
+        return "bf16" if self.trainer.precision in ("bf16-mixed", "bf16-true") else "fp32"
 
     @property
     def _reads_by_step(self) -> bool:

@@ -166,7 +166,7 @@ class PretrainingModule(TrainingModule):
         record["environment"] = environment()
         record["hardware"] = {
             "device": self.device.type,
-            "precision": "bf16" if trainer.precision == "bf16-mixed" else "fp32",
+            "precision": self._precision,
             "compiled": False,
             "threads": torch.get_num_threads(),
         }
@@ -236,9 +236,11 @@ class PretrainingModule(TrainingModule):
             self._check_causality(batch["tokens"][0])
         self._has_validated = self.compute_loss is own_loss
         names = ["validation_loss", *(f"validation_loss/{name}" for name in self.recipe.validation.sets)]
+        with self._fastest_matmul():
+            loss = self.compute_loss(self.model, batch)
         self.log(
             names[dataloader_idx],
-            self.compute_loss(self.model, batch),
+            loss,
             batch_size=batch["targets"].numel(),
             prog_bar=dataloader_idx == 0,
             add_dataloader_idx=False,

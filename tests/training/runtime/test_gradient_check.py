@@ -32,7 +32,7 @@ class Noisy(torch.nn.Module):
     def __init__(self):
         super().__init__()
         self.register_buffer("mean", torch.zeros(()))
-        self.calls = 0
+        self.register_buffer("calls", torch.zeros(()))
 
     def forward(self, x):
         if self.training:

@@ -275,6 +275,19 @@ def test_a_method_that_would_never_compute_the_loss_is_refused(file):
     assert refusal(fitted, subclass(load_recipe(file))).startswith("compute_loss")
 
 
+def test_a_fit_multiplies_as_the_commands_do_and_leaves_no_setting_behind(file, monkeypatch):
+    monkeypatch.setattr("actbench.nn.matmul._onednn_is_faster", lambda: True)
+    monkeypatch.setattr("actbench.nn.matmul._onednn_keeps_fp32", lambda: True)
+    settings, seen = torch.backends.mkldnn.matmul, []
+    before = settings.fp32_precision
+    module = PretrainingModule(load_recipe(file))
+    module.model.register_forward_pre_hook(lambda *_: seen.append(settings.fp32_precision))
+    module.model.tokens.weight.register_hook(lambda _: seen.append(settings.fp32_precision))
+    with pytest.raises(ZeroDivisionError):
+        fitted(module, callbacks=[LambdaCallback(on_train_epoch_end=lambda *_: 1 / 0)])
+    assert set(seen) == {"bf16"} and settings.fp32_precision == before
+
+
 def test_a_global_seed_must_be_the_recipes(file, monkeypatch):
     monkeypatch.setenv("PL_GLOBAL_SEED", "7")  # as seed_everything does
     assert '["seed=7"]' in refusal(fit, load_recipe(file))
