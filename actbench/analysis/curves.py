@@ -4,24 +4,30 @@ A slot is a place in the model that holds an activation: one feed-forward block,
 """
 
 from collections.abc import Mapping
+from copy import deepcopy
 from dataclasses import dataclass
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
-from safetensors import SafetensorError
+from safetensors import SafetensorError, safe_open
 from safetensors.numpy import load_file
 
 from actbench.activations import Activation, curve
+from actbench.activations.custom.faults import changes_buffers
 from actbench.activations.describe import normal_inputs
+from actbench.activations.options import SMALL_WIDTH
+from actbench.activations.registry import is_built_in
 from actbench.analysis.grids import tuning_mode
 from actbench.config.finetuning import trained_kinds
 from actbench.config.model import ActivationSpec
-from actbench.config.placement import find_copy
+from actbench.config.placement import EXPERT, POOLER, find_copy
 from actbench.config.reading.resolve import read_recorded_settings
 from actbench.config.scale import create_scaled
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
+from actbench.store.archive import WEIGHTS
+from actbench.store.installed_code import check_installed_code
 from actbench.store.schema import Activations, Coefficients, Slot
 
 Array = NDArray[np.float64]
@@ -61,12 +67,15 @@ def curves_over_training(run: Run, max_steps: int) -> dict[int, list[SlotCurve]]
     """Returns the curves of all slots at step 0 and after every validation or epoch; `final` is that step's.
 
     Returns at most `max_steps` evenly spaced steps, including the first and the last. Raises BadInput as
-    `slot_curves` does, and when the run logged no coefficients or only their summary statistics.
+    `slot_curves` does, when the run logged no coefficients or only their summary statistics, and when training has
+    changed a buffer.
     """
     slots, samples = recorded_slots(run), input_samples(run)
     logged = {0: {}, **logged_coefficients(run)}
     steps = list(logged)
     evenly_spaced = np.linspace(0, len(steps) - 1, min(max_steps, len(steps))).round().astype(int)
+    for slot in slots:
+        _check_constant_buffers(run, slot)
     curves: dict[int, list[SlotCurve]] = {}
     for index in evenly_spaced:
         step = steps[index]
@@ -125,18 +134,79 @@ def _logged(run: Run, slot: Slot, values: Mapping[str, Coefficients]) -> Coeffic
 def _slot_curve(run: Run, slot: Slot, sample: NDArray[np.float32] | None) -> SlotCurve:
     points = torch.from_numpy(X).float()
     rows = normal_inputs() if sample is None else torch.from_numpy(sample)
-    initial = rebuild(run, slot, slot["initial"])
+    initial = _before_training(run, slot)
     final = rebuild(run, slot, slot["final"])
     with torch.no_grad():
         before = curve(initial, points, rows).double().numpy()
         after = curve(final, points, rows).double().numpy()
     inputs = None if sample is None else np.histogram(sample, EDGES)[0] / max(1, sample.size)
-    name, learnable = slot["activation"]["name"], bool(slot["final"])
-    return SlotCurve(slot["name"], name, learnable, before, after, inputs, final.whole_row)
+    learnable = bool(slot["final"]) or not _have_same_buffers(initial, final)
+    return SlotCurve(slot["name"], slot["activation"]["name"], learnable, before, after, inputs, final.whole_row)
 
 
 def rebuild(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:
-    """Returns the slot's activation with these coefficients."""
+    """Returns the slot's activation with these coefficients, and with the buffers that training has left."""
+    module = _with_coefficients(run, slot, coefficients)
+    _load_buffers(module, run, slot, of=run)
+    return module
+
+
+def _before_training(run: Run, slot: Slot) -> Activation:
+    """A fine-tuning or a further training starts with its parent's buffers, unless it swaps the activation."""
+    module = _with_coefficients(run, slot, slot["initial"])
+    if run.parent_id and _has_own_buffers(module, run, slot):
+        parent = Run(run.folder.parent / run.parent_id)
+        if parent.manifest is None or _has_activation(parent, slot):
+            _load_buffers(module, run, slot, of=parent)
+    return module
+
+
+def _has_activation(run: Run, slot: Slot) -> bool:
+    return any((each["name"], each["activation"]) == (slot["name"], slot["activation"]) for each in recorded_slots(run))
+
+
+def _has_own_buffers(module: Activation, run: Run, slot: Slot) -> bool:
+    """Whether it is a user's activation with buffers. Those of the built-in ones are constants."""
+    return bool(list(module.buffers())) and not is_built_in(find_copy(slot["activation"]["name"], run.file))
+
+
+def _load_buffers(module: Activation, run: Run, slot: Slot, of: Run) -> None:
+    """Takes the buffers from the weights `of` a run. Raises BadInput if they change, and the weights are not here."""
+    if not _has_own_buffers(module, run, slot):
+        return
+    if (of.folder / WEIGHTS).exists():
+        prefix = _prefix_in_weights(slot["name"])
+        with safe_open(of.file(WEIGHTS), framework="pt") as weights:
+            keys = weights.keys()
+            for name, buffer in module.named_buffers():
+                for key in keys:
+                    if f".{key}".endswith(f".{prefix}.{name}"):  # a fine-tuned model has another prefix before it
+                        buffer.detach().copy_(weights.get_tensor(key))
+    elif changes_buffers(deepcopy(module).train(), slot.get("width", SMALL_WIDTH)):
+        message = f"its activation changes its buffers in training, and the weights of {of.id} are not here"
+        raise BadInput(Problem(message, run.id, hint="fine-tune with --keep-weights, or export without --no-weights"))
+
+
+def _prefix_in_weights(slot: str) -> str:
+    """The path of a slot's activation in the model, as `nn.build.activation_slots` finds it."""
+    layer, _, expert = slot.partition(EXPERT)
+    prefix = f"{POOLER}.activation" if slot == POOLER else f"{layer}.feed_forward.activation"
+    return f"{prefix}.experts.{expert}" if expert else prefix
+
+
+def _check_constant_buffers(run: Run, slot: Slot) -> None:
+    with_last_buffers = rebuild(run, slot, slot["initial"])
+    if not _have_same_buffers(_before_training(run, slot), with_last_buffers):
+        message = "its activation changes its buffers in training, and only their last values are saved"
+        raise BadInput(Problem(message, run.id, hint="leave out --form to draw it before and after training"))
+
+
+def _have_same_buffers(first: Activation, second: Activation) -> bool:
+    return all(map(torch.equal, first.buffers(), second.buffers()))
+
+
+def _with_coefficients(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:
+    check_installed_code(run)
     where = f"run {run.id}, slot {slot['name']}"
     recorded = {**slot["activation"], "name": find_copy(slot["activation"]["name"], run.file)}
     module = create_scaled(read_recorded_settings(recorded, ActivationSpec, where), slot.get("width"))
@@ -145,7 +215,7 @@ def rebuild(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:
         raise BadInput(f"{where}: coefficients {sorted(coefficients)}, expected {sorted(expected)}")
     try:
         state = {name: torch.tensor(value) for name, value in coefficients.items()}
-        module.load_state_dict(state, strict=False)  # buffers are not recorded
+        module.load_state_dict(state, strict=False)  # the buffers are in the run's weights
     except (RuntimeError, TypeError, ValueError) as error:
         raise BadInput(f"{where}: {error}") from None
     return module.eval()

@@ -269,6 +269,9 @@ def import_(
 @app.command()
 def trust(
     run: Annotated[list[str], typer.Argument(help="Imported runs: folders, names, or name prefixes.")],
+    updated_code: Annotated[
+        bool, typer.Option("--updated-code", help="Also accept that a package's activation has changed since the run.")
+    ] = False,
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
@@ -277,10 +280,13 @@ def trust(
     Example: actbench runs trust bert-nano-local-softcube-s0
     """
     from actbench.activations.custom.loading import UNTRUSTED_MARKER
+    from actbench.store.installed_code import accept_installed_code
 
     trusted = find_runs(run, runs)
     for imported in trusted:
         (imported.folder / UNTRUSTED_MARKER).unlink(missing_ok=True)
+        if updated_code:
+            accept_installed_code(imported)
         log.info(f"{imported.id}: its code may run")
     if as_json:
         print_json({"trusted": [imported.id for imported in trusted]})

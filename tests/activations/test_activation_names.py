@@ -1,17 +1,20 @@
 """The names of torch.nn and transformers are known, and an installed activation is found by its import path."""
 
 import sys
+from importlib.metadata import EntryPoint, EntryPoints
 
 import pytest
 import torch
 from torch import nn
 
 from actbench.activations import code_hash, create
+from actbench.analysis.curves import slot_curves
 from actbench.config.placement import find_copy, short_name
 from actbench.evaluation.load import load
 from actbench.nn.build import activation_slots
 from actbench.store import Run
 from actbench.store.archive import export, import_archive
+from support.commands import command
 from support.faults import refusal
 from support.pretraining import train
 
@@ -72,13 +75,19 @@ def test_another_version_of_the_installed_code_makes_a_new_run(package):
     assert code_hash("theirs:double") != before
 
 
-def test_loading_a_run_warns_if_the_installed_code_has_changed(package, tiny_recipe, capsys):
-    run = train(tiny_recipe("gpt"), "model.activation.name=theirs:double", "budget.steps=1")
-    load(run)
-    assert "has changed" not in capsys.readouterr().err
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["theirs:double", "plugged"])
+def test_a_run_opens_with_changed_installed_code_only_once_that_is_accepted(package, tiny_recipe, monkeypatch, name):
+    plug_in = EntryPoint("plugged", "theirs:double", "actbench.activations")
+    monkeypatch.setattr("actbench.activations.registry.plugins", lambda: EntryPoints([plug_in]))
+    run = train(tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1")
+    assert slot_curves(run)
+    package.write_text("def double(x):\n    return x + x\n")
+    assert "has changed since" in refusal(slot_curves, run)
+    command("runs", "trust", "--updated-code", run.folder)
+    assert slot_curves(run) and load(run)
     package.write_text("def double(x):\n    return 3 * x\n")
-    load(run)
-    assert "warning: the installed code of double has changed" in capsys.readouterr().err
+    assert "has changed since" in refusal(slot_curves, run)
 
 
 @pytest.mark.parametrize("name", ["nn.SELU", "F.selu"])

@@ -14,6 +14,8 @@ from actbench.report.inspection import shapes_table
 from support import fake_runs
 from support.fake_runs import finetuned, log_coefficients
 from support.faults import refusal
+from support.pretraining import train
+from support.toy_finetuning import finetuned as really_finetuned
 
 CUBE = """
 import torch
@@ -26,6 +28,19 @@ class Cube(Activation):
 
     def compute(self, x):
         return self.scale * x**3
+"""
+COUNTING = """
+import torch
+
+class Counting(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.register_buffer("steps", torch.zeros(()))
+        self.idle = torch.nn.Parameter(torch.zeros(()))
+
+    def forward(self, x):
+        self.steps += self.training
+        return x.relu() * (1 + self.steps) + 0 * self.idle
 """
 
 
@@ -168,3 +183,17 @@ def test_several_sets_of_coefficients_are_averaged(tmp_path):
     ):
         run = log_coefficients(fake_runs.pretrain(tmp_path, activation, options=options), {10: {"layers.0": values}})
         assert [path.values[-1] for path in trajectories([run])] == pytest.approx(means)
+
+
+@pytest.mark.slow
+def test_a_curve_has_the_buffers_that_training_has_left(tiny_recipe, write, tmp_path):
+    file = write(COUNTING, "counting.py").resolve()
+    run = train(tiny_recipe("bert", budget={"steps": 3}), f"model.activation={file}:Counting")
+    curve, relu = slot_curves(run)[0], X.clip(min=0)
+    np.testing.assert_allclose([curve.initial, curve.final], [relu, 4 * relu], atol=1e-5)
+    assert "only their last values" in refusal(curves_over_training, run, 5)
+
+    child = slot_curves(really_finetuned(run, run.folder.parent, keep_weights=True))[0]
+    np.testing.assert_allclose([child.initial, child.final], [4 * relu, 7 * relu], atol=1e-5)
+    (run.folder / "model.safetensors").unlink()
+    assert "are not here" in refusal(slot_curves, run)

@@ -97,10 +97,14 @@ def is_updated(name: str, recorded: str) -> bool:
         hashes.discard(recorded.partition(TAG)[0])
     if not hashes:
         return False
+    of_whole_file = hashlib.sha256(_installed_code(get(name)) or b"").hexdigest()  # as earlier versions recorded it
+    return hashes.isdisjoint({installed_hash(name), of_whole_file})
+
+
+def installed_hash(name: str) -> str:
+    """The hash of an installed activation's definition, as it is now."""
     cls = get(name)
-    code = _installed_code(cls) or b""
-    of_whole_file = hashlib.sha256(code).hexdigest()  # as earlier versions recorded it
-    return hashes.isdisjoint({definition_hash(code, cls.__name__), of_whole_file})
+    return definition_hash(_installed_code(cls) or b"", cls.__name__)
 
 
 def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
