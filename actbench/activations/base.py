@@ -19,7 +19,7 @@ Sharing = Literal["layer", "channel"] | Annotated[int, Field(ge=1, le=65536)]
 LOW_PRECISION = (torch.bfloat16, torch.float16)
 PROBES = 8  # number of elements averaged to plot a row-wise function
 BUILT_ON_META = (
-    "this activation was constructed on the meta device, so to_empty leaves its coefficients as NaN: "
+    "this activation was constructed on the meta device, so to_empty leaves its coefficients uninitialised (NaN): "
     "load them, or build it with actbench.activations.create"
 )
 

@@ -4,7 +4,7 @@ import pytest
 import torch
 from torch.nn import functional as F
 
-from actbench.activations import create
+from actbench.activations import create, get
 from actbench.activations.base import Scale
 from actbench.activations.custom.check import check
 from actbench.config import load_recipe
@@ -91,3 +91,11 @@ def test_a_forward_that_the_constructor_chooses_is_the_function_and_can_be_scale
     activation, x = create(f"odd.py:{name}", smooth=smooth), torch.linspace(-2, 2, 8)
     activation.matched_scale = Scale(2, 3)
     torch.testing.assert_close(activation(x), 3 * function(2 * x))
+
+
+def test_coefficients_that_never_had_values_give_no_plausible_output():
+    with torch.device("meta"):
+        activation = get("poly_norm")()
+    with pytest.warns(UserWarning, match="to_empty"):
+        activation.to_empty(device="cpu")
+    assert activation(torch.ones(4)).isnan().all()

@@ -152,9 +152,8 @@ def test_a_created_activation_keeps_its_start_through_to_empty(name, built_on, m
 def test_an_activation_that_never_had_values_says_so():
     with torch.device("meta"):
         activation = get("poly_norm")()
-    with pytest.warns(UserWarning, match="to_empty leaves its coefficients as NaN"):
+    with pytest.warns(UserWarning, match="to_empty leaves its coefficients uninitialised"):
         activation.to_empty(device="cpu")
-    assert activation(torch.ones(4)).isnan().all()
 
 
 def test_an_activation_that_cannot_get_values_is_refused():
