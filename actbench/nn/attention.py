@@ -80,6 +80,8 @@ class Attention(nn.Module):
         Attention weights are flattened to rows (B H M, T). Per row, `last` (B H M,) is the last key it may attend to,
         and `first` is the index of its first weight, which determines the dropout mask.
         """
+        if self.causal:  # padding follows the real tokens, so the causal mask hides it already
+            last = None
         q, k, v = qkv.split(self.widths, dim=-1)
         if self.query_norm is not None and self.key_norm is not None:
             q, k = self.query_norm(q.float()).to(v.dtype), self.key_norm(k.float()).to(v.dtype)

@@ -19,6 +19,7 @@ from torch import Tensor, nn
 from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch, split_batches
 from actbench.errors import Diverged, Interrupted, Leaked, RunFailed
+from actbench.messages import log
 from actbench.nn.attention import use_fused_dropout
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
@@ -30,9 +31,10 @@ from actbench.training.module import RecipeModule
 from actbench.training.optimization.muon import muon_dtype
 from actbench.training.runtime.compiler_guard import CompilerGuard
 from actbench.training.runtime.distributed import average_unsharded_gradients
+from actbench.training.runtime.footprint import possible_pieces
 from actbench.training.runtime.hardware import Hardware
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
-from actbench.training.runtime.machine import use_huge_pages
+from actbench.training.runtime.machine import is_out_of_memory, use_huge_pages
 from actbench.training.runtime.signals import Stop, stoppable
 from actbench.training.trainer.module import TrainingModule as TrainingModule  # users' scripts import it from here
 
@@ -164,8 +166,26 @@ class Loop(ABC):
                 self.save()
 
     def compute_gradients(self, batches: list[Batch]) -> None:
+        """Calls `forward_backward`. For as long as memory runs out, it splits the micro-batches and tries again."""
+        n_losses = len(self.module.losses)
+        while True:
+            try:
+                return self._run_passes(self.split(batches))
+            except (RuntimeError, MemoryError) as error:
+                finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.module.pieces]
+                if not is_out_of_memory(error) or not finer:
+                    raise
+            # Only here, after the except clause, has the error let go of the tensors of the failed pass.
+            self.compiler.discard_passes(n_losses, "out of memory")
+            self.module.pieces = finer[0]
+            log.info(f"out of memory at step {self.step + 1}: splitting each micro-batch into {finer[0]} smaller ones")
+
+    def split(self, batches: list[Batch]) -> list[Batch]:
+        """Each micro-batch as `pieces` smaller ones. They stay whole, unless memory is short."""
+        return split_batches(batches, self.module.pieces)
+
+    def _run_passes(self, batches: list[Batch]) -> None:
         """Calls `forward_backward`, uncompiled if the compiler fails."""
-        batches = split_batches(batches, self.module.pieces)  # they stay whole, unless memory is short
         # The compiler starts anew when the batches' size or keys change, or when frozen parameters begin to learn.
         n_learning = sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
         graph_key = (self.module.pieces, list(batches[0].keys()), n_learning)
@@ -254,7 +274,7 @@ class Loop(ABC):
 
     def _fail_step(self, batches: list[Batch]) -> NoReturn:
         """Ends the run without taking the step, whose gradient is not finite."""
-        batches = split_batches(batches, self.module.pieces)
+        batches = self.split(batches)
 
         def replay() -> None:
             for number, batch in enumerate(batches, start=self._first_pass):

@@ -42,9 +42,9 @@ from actbench.training.module import RecipeModule
 from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
-from actbench.training.runtime.footprint import check_model_fits, check_weights_fit, pieces_that_fit, possible_pieces
+from actbench.training.runtime.footprint import check_model_fits, check_weights_fit, pieces_that_fit
 from actbench.training.runtime.hardware import NO_COMPILER, compile_for_training, has_compiler
-from actbench.training.runtime.machine import is_out_of_memory, peak_memory_bytes
+from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.runtime.prefetch import prefetcher_for
 from actbench.training.runtime.processes import spawn
 from actbench.training.runtime.signals import Stop
@@ -176,20 +176,9 @@ class Pretraining(Loop):
         return self.prefetcher.get(step)
 
     def compute_gradients(self, batches: list[Batch]) -> None:
-        """Splits the micro-batches into ever more pieces, for as long as memory runs out."""
-        n_losses = len(self.module.losses)
-        while True:
-            try:
-                return super().compute_gradients(batches)
-            except (RuntimeError, MemoryError) as error:
-                finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.module.pieces]
-                if not is_out_of_memory(error) or not finer:
-                    raise
-            # Only here, after the except clause, has the error let go of the tensors of the failed pass.
-            self.compiler.discard_passes(n_losses, "out of memory")
-            self.module.pieces = finer[0]
+        super().compute_gradients(batches)
+        if self.planned.hardware.pieces != self.module.pieces:  # validation needs smaller batches too
             self.planned = replace(self.planned, hardware=self.hardware)
-            log.warning(f"out of memory at step {self.step + 1}: going on with each micro-batch in {finer[0]} pieces")
 
     def log(self, grad_norm: Tensor) -> None:
         """Records the mean loss since the last call. Raises Diverged if it is not finite."""

@@ -73,7 +73,7 @@ def test_each_experts_matrix_is_orthogonalized_alone_and_an_idle_one_stays():
 
 
 @pytest.mark.slow
-def test_a_mixture_of_experts_resumes_exactly(tiny_recipe, tmp_path, fork_server):
+def test_a_mixture_of_experts_resumes_exactly(tiny_recipe, tmp_path):
     optimizer = {"kind": "muon", "muon_momentum": 0.8}
     recipe = tiny_recipe("gpt", model=MOE | QUIET, optimizer=optimizer, budget={"steps": 24})
     interrupted = killed_after(6, recipe, tmp_path / "runs")
@@ -82,7 +82,7 @@ def test_a_mixture_of_experts_resumes_exactly(tiny_recipe, tmp_path, fork_server
 
 
 @pytest.mark.slow
-def test_two_processes_train_as_one_does(tiny_recipe, fork_server):
+def test_two_processes_train_as_one_does(tiny_recipe):
     recipe = tiny_recipe("gpt", model=QUIET, optimizer={"kind": "muon", "lr": 1e-2}, budget={"steps": 6})
     losses = [
         train(recipe, *changes, runs=runs).summary["validation_loss"]

@@ -264,15 +264,16 @@ def _part_too_small(part: int, message: str) -> BadInput:
 
 
 class TrainingStream:
-    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order."""
+    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order, counted from position `first`."""
 
-    def __init__(self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None):
+    def __init__(self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None, first: int = 0):
         if len(sequences) < batch_size:
             message = f"the training text gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
             raise BadInput(Problem(message, hint="use more text, shorter sequences or smaller batches"))
         self.sequences = sequences
         self.batch_size = batch_size
         self.seed = seed
+        self.first = first
         # Token files may hold billions of sequences, too many for Shuffled's table.
         shuffled = Computed if isinstance(sequences.tokens, FileTokens) else Shuffled
         self.order = order or shuffled(len(sequences), seed)
@@ -288,7 +289,7 @@ class TrainingStream:
 
     def batch(self, number: int) -> Batch:
         """Returns a batch by its number, in any order."""
-        drawn = [self.order.at(number * self.batch_size + row) for row in self._rows]
+        drawn = [self.order.at(self.first + number * self.batch_size + row) for row in self._rows]
         samples = np.array([sample for _, sample in drawn])
         return self.sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
 

@@ -92,9 +92,9 @@ def device_bytes(device: str) -> int:
     return int(MACHINE_SHARE * machine_bytes())
 
 
-def check_weights_fit(n_parameters: int, name: str) -> None:
-    """Raises BadInput if a model's weights in fp32 are larger than this machine's memory. Call it before loading."""
-    needed, available = WEIGHT_BYTES * n_parameters, machine_bytes()
+def check_weights_fit(n_parameters: int, name: str, copies: int = 1) -> None:
+    """Raises BadInput if that many copies of a model's weights, in fp32, are larger than this machine's memory."""
+    needed, available = copies * WEIGHT_BYTES * n_parameters, machine_bytes()
     if needed > available:
         message = f"its {n_parameters:,} parameters need {_gigabytes(needed)}, and this machine has "
         message += _gigabytes(available)

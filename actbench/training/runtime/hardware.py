@@ -212,7 +212,7 @@ def compile_module(module: nn.Module) -> None:
     module.compile(dynamic=False, options=compiler_options())
 
 
-def compile_for_any_shape(encoder: Bert) -> None:
+def compile_for_any_shape(encoder: Bert | Gpt) -> None:
     """Compiles in place the parts of blocks that work token by token, and attention, for batches of any shape.
 
     Not whole blocks: removing and restoring padding depends on the batch.
@@ -245,10 +245,10 @@ def warm_up_compiler(model: Finetuned, batch_sizes: Collection[int]) -> None:
     model.zero_grad()
 
 
-def keep_compiled_code() -> None:
-    """Has the later models of this process use the graphs of its first, which must be like them."""
+def keep_compiled_code(keep: bool = True) -> None:
+    """Sets whether the next model of this process reuses the graphs of the last one, which must be like it."""
     global _keeps_code
-    _keeps_code = True
+    _keeps_code = keep
 
 
 def reset_compiler(n_layers: int) -> None:

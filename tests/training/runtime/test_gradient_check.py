@@ -168,7 +168,6 @@ def train_with_a_compiler(recipe, factor):
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("fork_server")
 @pytest.mark.parametrize("strategy", ["ddp", "fsdp"])
 def test_several_processes_fall_back_together(tiny_recipe, tmp_path, capfd, strategy):
     """test_compile_failure.py has them pass the check."""
