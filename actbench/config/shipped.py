@@ -24,9 +24,6 @@ def find_file(name: str | Path, folder: Path = Path()) -> Path:
     path = folder / user_path(name)
     if path.exists() and not path.is_dir():
         return path
-    in_record = path.parent / RECORD / path.name  # released paths of studies lack that folder
-    if path.parent.name == "studies" and in_record.is_file():
-        return in_record
     known = _without_folder_of_studies(str(name).removeprefix("recipes/").removesuffix(".yaml"))
     return shipped().get(known, path)
 

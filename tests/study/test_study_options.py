@@ -96,12 +96,7 @@ def test_a_text_goes_by_its_name_unless_another_has_that_too():
     assert {row.cells[1] for row in ending.rows} >= {"loss on news", "loss on a/valid.txt", "loss on b/valid.tokens"}
 
 
-def test_a_study_in_the_record_is_found_by_its_name_and_by_its_released_path():
+def test_a_study_in_the_record_is_found_by_its_name_and_by_its_path():
     file = ROOT / "recipes/studies/record/league.yaml"
-    for name in (
-        "league",
-        "recipes/studies/league.yaml",
-        "recipes/studies/record/league.yaml",
-        file.parents[1] / file.name,
-    ):
+    for name in ("league", "recipes/studies/record/league.yaml"):
         assert find_file(name).samefile(file), name
