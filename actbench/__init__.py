@@ -14,6 +14,8 @@ import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from wrapt import register_post_import_hook
+
 from actbench.moved import Aliases
 
 if TYPE_CHECKING:
@@ -130,9 +132,9 @@ def swap(
     `plain_blocks` first turns gated blocks, as LLaMA's, into plain ones of their size, in which `try` trains a function
     of one input.
 
-    Returns what was replaced and how far the outputs moved. Raises BadInput, and leaves the model as it was, if there
-    is nothing to replace, the model fails on the sample, or the activation is unknown or does not suit the blocks.
-    Warns if an adapter of peft would be saved without the activations, or if the blocks differ from those of `try`.
+    Returns what was replaced and how far the outputs moved. In a model with an adapter of peft, the new activations
+    belong to that adapter. Raises BadInput, and leaves the model as it was, if a feed-forward block's activation cannot
+    be replaced, the model fails on the sample, or the activation is unknown or does not suit the blocks.
     """
     from actbench.activations.swapping import swap as swapping
 
@@ -146,7 +148,7 @@ def parameter_groups(
 
     Only the matrices have `weight_decay`, which is the optimiser's by default. `activation_lr` is the coefficients'
     rate: by default 1e-3 where `swap` has whitened them, and `lr` elsewhere. Warns if the swapped activations are
-    frozen, or an adapter of peft would be saved without them.
+    frozen.
     """
     from actbench.activations.swapping import swap as swapping
 
@@ -159,8 +161,9 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust
     `saved` is a folder that `save_pretrained` wrote, a .safetensors file or a state dict. No other weights are loaded,
     except that a gated block which was saved as a plain one is built again with its matrices.
 
-    Raises BadInput if it has no such activations, or, without `trust_code`, if one is named like "mine.py:Act". After
-    any error, the model is as it was. An adapter's activations leave the base model once peft has loaded the adapter.
+    Raises BadInput if it has no such activations, if a folder has other matrices than the model, or, without
+    `trust_code`, if an activation is named like "mine.py:Act". After any error, the model is as it was. An adapter's
+    activations leave the base model once peft has loaded the adapter.
     """
     from actbench.activations.swapping import restoring
 
@@ -187,3 +190,8 @@ def __getattr__(name: str) -> Any:
     if name in _LATE:
         return getattr(importlib.import_module(_LATE[name]), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+# These come last, because a hook runs at once if its library is imported already.
+register_post_import_hook("actbench.activations.swapping.patches:patch_transformers", "transformers.modeling_utils")
+register_post_import_hook("actbench.activations.swapping.patches:patch_peft", "peft")

@@ -1,10 +1,15 @@
-"""Keeps the activations of peft's adapters out of the base model, which `disable_adapter()` must give back.
+"""Makes swapped activations a part of peft's adapters, so that they learn, are saved and are switched off with them.
 
-peft loads an adapter's activation into a copy of the model's own. So `restore` has to put it into the base model, but
-only as a loan: once peft has made its copy, the function that it displaced comes back.
+peft saves what is inside its ModulesToSaveWrapper: the base model's module, and a copy for each adapter. Activations
+get such a wrapper here, because `modules_to_save` is easily forgotten, and peft refuses it inside stacked experts.
+
+`restore` may come before there is an adapter. It then puts the activation into the base model, but only as a loan:
+once peft has made the adapter, the function that it displaced comes back.
 """
 
-from collections.abc import Iterable
+import copy
+import functools
+from collections.abc import Collection
 from typing import Any
 
 from torch import Tensor, nn
@@ -22,66 +27,123 @@ def is_of_adapter(key: str) -> bool:
     return key.startswith(ADAPTER_PREFIX) and not PEFT_COPY.search(key)
 
 
+def active_adapter(model: nn.Module) -> str | None:
+    """The name of the adapter that is in use; None if the model has none."""
+    for module in model.modules():
+        if type(module).__module__.startswith("peft.") and getattr(module, "active_adapters", None):
+            return str(module.active_adapters[0])  # type: ignore[index]
+    return None
+
+
+def adapters_with_activations(model: nn.Module) -> set[str]:
+    """The names of the adapters that hold a swapped activation."""
+    return {_adapter_of(name) for name, module in model.named_modules() if record_of(module)} - {""}
+
+
 def lend(activation: nn.Module, slot: Slot) -> None:
     """Notes in an adapter's activation which function of the base model it is about to displace."""
     old = slot.get()
-    if not isinstance(old, nn.Module):
-        old = AsModule(old)
-    vars(activation)[DISPLACED] = vars(old).get(DISPLACED, old)  # not as a submodule, which would be saved
+    vars(activation)[DISPLACED] = getattr(old, DISPLACED, old)  # not as a submodule, which would be saved
 
 
-def end_loans(model: nn.Module) -> None:
-    """Gives the base model its own functions back, wherever peft has copied an adapter's."""
-    for name, module in list(model.named_modules()):
-        if DISPLACED in vars(module) and PEFT_COPY.search(name):
-            old = vars(module).pop(DISPLACED)
-            slot = slot_at(model, name)
-            if slot.is_set_aside:
-                slot.set(old.to(device_of(model, slot)).train(module.training).requires_grad_(False))
+def end_loans(model: nn.Module, adapter: str) -> None:
+    """Moves the activations that were lent to the base model into the adapter, and puts the old functions back."""
+    _follow_loading(model)
+    for name, activation in list(model.named_modules()):
+        if DISPLACED not in vars(activation):
+            continue
+        old = _as_module(vars(activation).pop(DISPLACED))
+        slot = slot_at(model, name)
+        if _adapter_of(name):  # peft has copied it already
+            continue
+        slot.set(old.to(device_of(model, slot)).train(activation.training).requires_grad_(False))
+        if not slot.is_set_aside:
+            _copy_for(model, name, adapter).set(activation)
 
 
-def follow_adapters(model: nn.Module, slots: Iterable[Slot]) -> None:
-    """Prepares the model for the adapters that peft loads later. They may run the same code as is in these slots."""
-    if "swap_trusted" not in vars(model):
-        vars(model)["swap_trusted"] = []
+def adopt_activations(model: nn.Module, adapter: str, learns: bool) -> None:
+    """Gives an adapter that peft has just made its own copies of the swapped activations."""
+    end_loans(model, adapter)
+    for name, activation in list(model.named_modules()):
+        place = name.removesuffix(".original_module")
+        if record_of(activation) and not PEFT_COPY.search(place):
+            _copy_for(model, place, adapter).set(copy.deepcopy(activation))
+    for name, activation in model.named_modules():
+        if record_of(activation) and _adapter_of(name) == adapter:
+            activation.requires_grad_(learns and adapter == active_adapter(model))
+
+
+def _adapter_of(name: str) -> str:
+    """The adapter in a name such as "mlp.act.modules_to_save.mine"; empty for a module of the base model."""
+    return name.partition(".modules_to_save.")[2].split(".")[0]
+
+
+def _as_module(function: Any) -> nn.Module:
+    return function if isinstance(function, nn.Module) else AsModule(function)
+
+
+def _copy_for(model: nn.Module, name: str, adapter: str) -> Slot:
+    """The slot of the adapter's copy of the module `name`. Makes the copy, and the wrapper, if there is none."""
+    for path, _ in model.named_modules():
+        if _adapter_of(path) == adapter and PEFT_COPY.sub("", path) == name:
+            return slot_at(model, path)
+    slot = slot_at(model, name)
+    wrapper = slot.get()
+    if hasattr(wrapper, "original_module"):
+        wrapper.update(adapter)
+    else:
+        wrapper = _wrapper_class()(_as_module(wrapper), adapter).train(slot.parent.training)
+        wrapper.set_adapter([adapter] if adapter == active_adapter(model) else [])
+        slot.set(wrapper)
+    return slot_at(model, f"{name}.modules_to_save.{adapter}")
+
+
+@functools.cache
+def _wrapper_class() -> Any:
+    from peft.utils import ModulesToSaveWrapper  # peft is optional
+
+    class ActivationWrapper(ModulesToSaveWrapper):  # type: ignore[misc,unused-ignore]
+        def adapter_state_dict_load_map(self, adapter_name: str) -> dict[str, str]:
+            """Leaves the keys to `_before_loading`. The saved adapter may have another activation, or none."""
+            return {}
+
+    return ActivationWrapper
+
+
+def _follow_loading(model: nn.Module) -> None:
+    if "swap_follows_adapters" not in vars(model):
+        vars(model)["swap_follows_adapters"] = True
         model.register_load_state_dict_pre_hook(_before_loading)
-    for slot in slots:
-        record = record_of(slot.get())
-        assert record is not None
-        vars(model)["swap_trusted"].append(record.code())
 
 
 def _before_loading(model: Any, state: dict[str, Tensor], prefix: str, *_: Any) -> None:
-    """Builds the activations of a further adapter. peft has copied the old function for it, and would drop them."""
-    end_loans(model)
-    for key in [key for key in state if key.endswith(RECORD) and is_of_adapter(key)]:
-        slot = _copy_being_loaded(model, key.removeprefix(prefix).removesuffix(f".{RECORD}"), state)
-        if slot is None:
-            continue
-        record = read_record(state[key], key)
-        if record.code() not in model.swap_trusted:
-            refuse_code(record, "restore this adapter into the base model first of all, with trust_code=True")
+    """Builds the activations of the adapter that is being loaded, and renames their keys, which peft would drop."""
+    records = [key for key in state if key.endswith(RECORD) and is_of_adapter(key)]
+    adapter = _adapter_being_loaded(model, state) if records else None
+    if adapter is None:
+        return
+    trusted = [record.code() for module in model.modules() if (record := record_of(module))]
+    learns = any(weight.requires_grad for key, weight in model.named_parameters() if _is_weight_of(adapter, key))
+    for key in records:
         saved_at = key.removesuffix(RECORD)
-        activation = rebuild(record, state, saved_at)
-        install(model, slot, activation.requires_grad_(_learns(model, slot)))
+        record = read_record(state[key], key)
+        if record.code() not in trusted:
+            refuse_code(record, "first load this adapter into actbench.restore(base_model, FOLDER, trust_code=True)")
+        slot = _copy_for(model, saved_at.removeprefix(prefix).removesuffix("."), adapter)
+        present = record_of(slot.get())
+        if present is None or present.function() != record.function():  # otherwise an optimiser may hold it
+            install(model, slot, rebuild(record, state, saved_at).requires_grad_(learns))
         for name in [name for name in state if name.startswith(saved_at)]:
             state[f"{prefix}{slot.name}.{name.removeprefix(saved_at)}"] = state.pop(name)
 
 
-def _copy_being_loaded(model: nn.Module, name: str, keys: Iterable[str]) -> Slot | None:
-    """peft's copy of the activation `name`, for the adapter whose weights have these keys."""
-    for path, _ in model.named_modules():
-        if PEFT_COPY.sub("", path) == name and any(_are_of_one_adapter(path, key) for key in keys):
-            return slot_at(model, path)
+def _adapter_being_loaded(model: nn.Module, keys: Collection[str]) -> str | None:
+    for adapter in getattr(model, "peft_config", ()):
+        if any(_is_weight_of(adapter, key) for key in keys):
+            return str(adapter)
     return None
 
 
-def _learns(model: nn.Module, slot: Slot) -> bool:
-    """Whether the weights of the slot's adapter learn."""
-    return any(weight.requires_grad for key, weight in model.named_parameters() if _are_of_one_adapter(slot.name, key))
-
-
-def _are_of_one_adapter(copy: str, weight: str) -> bool:
-    """Compares the names of a copy and a weight, such as "act.modules_to_save.mine" and "up.lora_A.mine.weight"."""
-    adapter = copy.partition(".modules_to_save.")[2].split(".")[0]
-    return adapter in weight.split(".")[-2:]
+def _is_weight_of(adapter: str, key: str) -> bool:
+    """Whether the key is that of one of the adapter's weights, as "up.lora_A.mine.weight" is."""
+    return adapter in key.split(".")[-2:]

@@ -1,35 +1,33 @@
-"""Warns when a block runs without calling its swapped activation, as it does once a fused kernel is patched in.
+"""Raises when a block runs without calling its swapped activation, as it does once a fused kernel is patched in.
 
 A block's hooks note that a call is due, and look afterwards whether it came. torch.compile runs the functions under
 `assume_constant_result` once, while it traces, and leaves them out of its graph. So compiled blocks are checked too.
 """
 
+import inspect
 import threading
-import warnings
 from collections.abc import Sequence
 from typing import Any
 
 import torch
-from torch import nn
+from torch import Tensor, nn
 
 from actbench.activations.swapping.slots import PEFT_COPY, Slot, some
+from actbench.errors import BadInput, Problem
 
-FUSED_KERNEL = (
-    "if a fused kernel computes the old function instead, as with use_liger_kernel, turn it off for the feed-forward "
-    "blocks"
-)
+FUSED_KERNEL = "turn off fused kernels for the feed-forward blocks, such as those of use_liger_kernel"
 
 _THREAD = threading.local()  # DataParallel runs each replica in a thread
 _COMPILED: set[str] = set()  # the activations that a compiled graph computes, where no hook sees their calls
 
 
 def check_bypassed(bypassed: Sequence[Slot], chosen: Sequence[Slot]) -> None:
-    """Warns of blocks that the swap leaves out, because they have run on the sample without calling any activation."""
+    """Raises BadInput for blocks that have run on the sample without calling any activation."""
     swapped_blocks = {slot.parent for slot in chosen}
     names = [slot.name for slot in bypassed if slot.parent not in swapped_blocks]
     if names:
-        message = f"some blocks keep the old function, because they run without calling {some(names)}"
-        warnings.warn(f"{message}: {FUSED_KERNEL}", stacklevel=4)
+        message = f"some blocks would keep the old function, because they run without calling {some(names)}"
+        raise BadInput(Problem(message, hint=f"{FUSED_KERNEL}, or choose the other blocks with where="))
 
 
 def report_calls(activation: nn.Module, name: str) -> None:
@@ -61,8 +59,17 @@ def _after_block(block: Any, inputs: Any, output: Any) -> None:
     module = block
     for attribute in block.swap_path:
         module = _in_use(getattr(module, attribute, None))
-    if hasattr(module, "swap_name"):
-        _check_call(module.swap_name, type(block).__name__)
+    has_no_tokens = bool(inputs) and isinstance(inputs[0], Tensor) and inputs[0].numel() == 0  # as an expert may
+    if hasattr(module, "swap_name") and not has_no_tokens:
+        _check_call(module.swap_name, type(block).__name__, _may_skip(block))
+
+
+def _may_skip(module: Any) -> bool:
+    """Whether it is the layer around a block, and runs its own code, which may skip the block as LayerDrop does."""
+    if len(module.swap_path) == 1 or torch.compiler.is_compiling():
+        return False
+    written = [f"{cls.__qualname__}.forward" for cls in type(module).__mro__]
+    return getattr(inspect.unwrap(module.forward), "__qualname__", "") in written
 
 
 def _in_use(module: Any) -> Any:
@@ -89,6 +96,6 @@ def _note_call(name: str, is_compiling: bool) -> None:
 
 
 @torch.compiler.assume_constant_result
-def _check_call(name: str, block: str) -> None:
-    if vars(_THREAD).pop("is_due", False) and name not in _COMPILED:
-        warnings.warn(f"{block} ran without calling its swapped activation '{name}': {FUSED_KERNEL}", stacklevel=1)
+def _check_call(name: str, block: str, may_skip: bool) -> None:
+    if vars(_THREAD).pop("is_due", False) and not may_skip and name not in _COMPILED:
+        raise BadInput(Problem(f"{block} ran without calling its swapped activation '{name}'", hint=FUSED_KERNEL))

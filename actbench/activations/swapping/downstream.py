@@ -5,7 +5,6 @@ block their products with values that stay the same.
 """
 
 import contextlib
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -16,7 +15,7 @@ from torch.overrides import TorchFunctionMode
 from actbench.activations.swapping.observation import call
 from actbench.activations.swapping.slots import AsModule, Slot, matrix_of
 from actbench.activations.swapping.value import GateAndValue, NotAProduct
-from actbench.errors import BadInput
+from actbench.errors import BadInput, Problem
 
 PRODUCTS = {"linear", "matmul", "__matmul__", "mm", "addmm", "bmm", "baddbmm", "einsum"}
 FACTORS = (1.0, -2.0)  # which change no digit, even in 16 bits, but for the smallest numbers
@@ -24,7 +23,7 @@ TOKENS = 3
 
 
 def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> None:
-    """Warns of each kind of block that changes its activation's output. Is silent where it cannot run one."""
+    """Raises BadInput for a kind of block that changes its activation's output, if it can run one."""
     first_of_kind = {type(slot.parent): slot for slot in reversed(slots) if slot.width}
     for kind, slot in first_of_kind.items():
         is_changed = False
@@ -33,9 +32,9 @@ def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> No
         if is_changed:
             message = (
                 f"{kind.__name__} changes the output of {slot.name} before its second matrix gets it, as a square, a "
-                "factor or a norm does, so it will not compute the function that try trained: remove that step"
+                "factor or a norm does, so it would not compute the function that try trained"
             )
-            warnings.warn(message, stacklevel=4)
+            raise BadInput(Problem(message, hint="remove that step, or keep it by naming the activations with where="))
 
 
 def check_products(model: nn.Module, slots: Sequence[Slot]) -> None:

@@ -11,8 +11,9 @@ from collections.abc import Iterator, Mapping, Sequence
 import torch
 from torch import Tensor, nn
 
+from actbench.activations.swapping.choosing import choose
 from actbench.activations.swapping.observation import evaluating
-from actbench.activations.swapping.slots import Slot, all_slots, choose, matrix_of, slot_at, undone_on_error
+from actbench.activations.swapping.slots import Slot, all_slots, matrix_of, slot_at, undone_on_error
 from actbench.errors import BadInput, Problem
 
 UP, ACTIVATION, DOWN = "0", "1", "2"  # the names of a plain block's parts

@@ -11,15 +11,16 @@ from torch import distributed, nn
 from actbench.activations.base import Activation
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record, record_of
 from actbench.activations.swapping.state import set_record
+from actbench.errors import BadInput, Problem
 
 CHUNK = 1 << 22  # characters; torch's store takes at most 8 MB at once
 DIFFERENT_STARTS = (
     "the ranks gave actbench.swap different samples or weights, so all take the start of the rank that was first: "
     "give each the same sample for a run that can be repeated"
 )
-NO_GROUP_YET = (
-    "actbench.swap cannot see whether the ranks have the same sample, and their activations differ if not: "
-    "call it after torch.distributed.init_process_group, or after making the TrainingArguments"
+NO_GROUP_YET = Problem(
+    "the ranks have no process group yet, so each would start its activations from its own sample",
+    hint="swap after torch.distributed.init_process_group, or after making the TrainingArguments",
 )
 
 _SWAPS: Counter[str] = Counter()  # how often this process has put each function into each slot
@@ -30,6 +31,15 @@ def is_distributed() -> bool:
     return distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1
 
 
+def check_unwrapped(model: nn.Module) -> None:
+    """Raises BadInput if DDP or FSDP has the model. New coefficients would learn apart on each rank."""
+    is_replicated = any(isinstance(module, nn.parallel.DistributedDataParallel) for module in model.modules())
+    is_sharded = any(hasattr(module, "unshard") for module in model.modules())
+    if is_replicated or is_sharded:
+        message = "DDP and fully_shard synchronise only the parameters that they found, so the ranks would drift apart"
+        raise BadInput(Problem(message, hint="swap before you wrap or shard the model"))
+
+
 def share_start(activation: Activation, record: SwapRecord) -> None:
     """Loads into a new activation the state of the first rank that has built it.
 
@@ -38,7 +48,7 @@ def share_start(activation: Activation, record: SwapRecord) -> None:
     """
     if not is_distributed():
         if os.environ.get("WORLD_SIZE", "1") != "1":
-            warnings.warn(NO_GROUP_YET, stacklevel=1)
+            raise BadInput(NO_GROUP_YET)
         return
     key = f"actbench.swap/{record.slot}/{record.function()}/{record.width}"
     _SWAPS[key] += 1

@@ -57,7 +57,7 @@ class SwapRecord(BaseModel):
         options = {**self.options, **self.fitted}
         if self.fitted:
             del options["numerator"], options["denominator"], options["range"]
-        options |= self.model_dump(include={"from_scratch", "scale", "takes_value"}, exclude_defaults=True)
+        options |= self.model_dump(include={"from_scratch", "scale"}, exclude_defaults=True)
         return f"{self.name.rpartition(':')[2]} {json.dumps(options, sort_keys=True)}".removesuffix(" {}")
 
     def code(self) -> str | None:

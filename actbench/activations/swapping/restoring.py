@@ -1,7 +1,6 @@
 """Builds a saved model's swapped activations again, in a model that has the original ones."""
 
 import contextlib
-import warnings
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,7 @@ from torch import Tensor, nn
 
 from actbench.activations.base import Activation
 from actbench.activations.distance import relative_error
-from actbench.activations.swapping.adapters import follow_adapters, is_of_adapter, lend
+from actbench.activations.swapping.adapters import active_adapter, end_loans, is_of_adapter, lend
 from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.plain_blocks import plain_as_saved
@@ -24,10 +23,15 @@ from actbench.files import user_path
 
 LOAD_WEIGHTS = "after restore, load its weights with load_state_dict or safetensors.torch.load_model"
 OTHER_WEIGHTS = 0.2  # a relative error that no cast explains
-SEVERAL_ADAPTERS = (
-    "the model has several adapters, and the activations go to the one that has the name under which they were "
-    "trained: restore only the first adapter, into the base model, and load_adapter brings those of the others"
+NEEDS_RESTORE = (
+    "this model was saved with swapped activations: import actbench, and load it with "
+    "actbench.restore(from_pretrained(FOLDER), FOLDER)"
 )
+SEVERAL_ADAPTERS = Problem(
+    "the model has several adapters, so it is unclear which one the activations are for",
+    hint="restore the first adapter into the base model; load_adapter then brings the others' activations",
+)
+BLOCKS = "swap_blocks"  # a module's hooks that raise until `restore`, by whether it is an adapter that is missing
 
 
 def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_code: bool) -> None:
@@ -38,6 +42,9 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
         prefixes = [key.removesuffix(RECORD) for key in state if key.endswith(RECORD)]
         if not prefixes:
             raise _nothing_to_restore(saved)
+        of_adapter = is_of_adapter(prefixes[0])
+        if of_adapter and len(getattr(model, "peft_config", ())) > 1:
+            raise BadInput(SEVERAL_ADAPTERS)
         stack.enter_context(plain_as_saved(model, state, prefixes))
 
         activations: dict[Slot, Activation] = {}
@@ -51,15 +58,33 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
                 if is_folder and not activations:
                     _check_matrices(slot, state, prefix)
                 activations[slot] = rebuild(record, state, prefix)
-                if is_of_adapter(prefix) and not PEFT_COPY.search(slot.name):
+                if of_adapter and not PEFT_COPY.search(slot.name):
                     lend(activations[slot], slot)
-                elif is_of_adapter(prefix) and len(getattr(model, "peft_config", ())) > 1:
-                    warnings.warn(SEVERAL_ADAPTERS, stacklevel=3)
         with undone_on_error(model, activations):
             for slot, activation in activations.items():
                 install(model, slot, activation)
     watch(model, list(activations))
-    follow_adapters(model, activations)
+    if adapter := active_adapter(model):
+        end_loans(model, adapter)
+    for module in model.modules():
+        if of_adapter in vars(module).get(BLOCKS, {}):
+            vars(module)[BLOCKS].pop(of_adapter).remove()
+
+
+def block_until_restored(model: nn.Module, of_adapter: bool) -> None:
+    """Makes a model that was loaded without its swapped activations raise, whichever of its layers is called."""
+    for module in model.modules():
+        if list(module.children()) and any(weight.ndim > 1 for weight in module.parameters()):
+            blocks = vars(module).setdefault(BLOCKS, {})
+            if of_adapter not in blocks:
+                blocks[of_adapter] = module.register_forward_pre_hook(check_restored)
+
+
+def check_restored(model: nn.Module, *_: Any) -> None:
+    """Raises BadInput if the model still waits for `restore`."""
+    if vars(model).get(BLOCKS):
+        message = "the model was saved with swapped activations, and loaded without them"
+        raise BadInput(Problem(message, hint="call actbench.restore(model, FOLDER) first"))
 
 
 def _nothing_to_restore(saved: str | Path | Mapping[str, Tensor]) -> BadInput:
@@ -73,7 +98,7 @@ def _nothing_to_restore(saved: str | Path | Mapping[str, Tensor]) -> BadInput:
 
 
 def _check_matrices(slot: Slot, state: Mapping[str, Tensor], prefix: str) -> None:
-    """Warns if the slot's block has other matrices than the folder, as one has that was built after the loading."""
+    """Raises BadInput if the slot's block has other matrices than the folder, as one built after the loading has."""
     saved_at = prefix.removesuffix(f"{slot.attribute}.")
     for name, weight in slot.parent.named_parameters():
         is_readable = type(weight) is nn.Parameter and weight.is_floating_point() and not weight.is_meta
@@ -81,13 +106,16 @@ def _check_matrices(slot: Slot, state: Mapping[str, Tensor], prefix: str) -> Non
             continue
         saved = state[saved_at + name]
         if saved.shape == weight.shape and relative_error(weight.detach().cpu().float(), saved.float()) > OTHER_WEIGHTS:
-            warnings.warn(f"{saved_at}{name} is not the saved matrix: {LOAD_WEIGHTS}", stacklevel=4)
+            hint = "load the weights too: actbench.restore(model, state).load_state_dict(state)"
+            raise BadInput(Problem(f"{saved_at}{name} is not the saved matrix", hint=hint))
         return
 
 
 def _find_slot(slots: list[Slot], record: SwapRecord, key: str) -> Slot:
     """The slot that a record is for. The model may have gained or lost a head, and with it a prefix such as "bert."."""
-    for name in (key, record.slot):  # transformers saves some models under other names than they have in memory
+    names = [key, record.slot]  # transformers saves some models under other names than they have in memory
+    names += [PEFT_COPY.sub("", name).replace(".base_layer", "") for name in names]  # LoRA wraps stacked experts
+    for name in names:
         for matches in (
             [slot for slot in slots if slot.name == name],
             [slot for slot in slots if slot.name.endswith(f".{name}") or name.endswith(f".{slot.name}")],

@@ -59,11 +59,14 @@ def check_blocks(name: str, options: Mapping[str, Any], slots: Sequence[Slot], f
 
 
 def takes_value(name: str, options: Mapping[str, Any], width: int) -> bool:
-    """Whether the activation is gated, and more than a function of the gate times the value.
+    """Whether the activation is gated, and may be more than a function of the gate times the value.
 
-    It takes the block's own width to tell: in a short row, a sparse gate is all open or all shut.
+    A user's own may become so later, through a buffer or any other state. For a built-in one, it takes the block's own
+    width to tell: in a short row, a sparse gate is all open or all shut.
     """
-    return is_gated(get(name), options) and not is_product(example(name, _numbered(name, options), width))
+    if not is_gated(get(name), options):
+        return False
+    return not is_built_in(name) or not is_product(example(name, _numbered(name, options), width))
 
 
 def _gate_was_not_tried(name: str, options: Mapping[str, Any]) -> str:

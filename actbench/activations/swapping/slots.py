@@ -11,7 +11,6 @@ import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from itertools import pairwise
 from typing import Any, NamedTuple
 
@@ -21,10 +20,8 @@ from torch.nn.parameter import is_lazy
 
 from actbench.activations.base import Activation
 from actbench.activations.swapping.coordinates import coordinates_of
-from actbench.activations.swapping.inline import lines_to_change
 from actbench.activations.swapping.sharding import Host
 from actbench.activations.swapping.value import of_gate
-from actbench.errors import BadInput, Problem, did_you_mean
 
 Function = Callable[[Tensor], Tensor]
 PROBE_WIDTH = 8  # of the inputs that a function is tried on, where the block's width is unknown
@@ -49,6 +46,7 @@ class Slot:
     attribute: str
     width: int | None = None
     is_gated: bool = False  # the block has a second projection to F, by which it multiplies the activation's output
+    matrices: tuple[Matrix, ...] = ()  # the block's, in their order
 
     def get(self) -> Any:
         """The module or function that is there now."""
@@ -174,42 +172,12 @@ def all_slots(model: nn.Module) -> list[Slot]:
             continue
         siblings = list(children[name.rpartition(".")[0]].values()) if name else [parent]
         following = siblings[siblings.index(parent) + 1 :]
-        for path, width, is_gated in _activations(model, parent, children[name], following):
+        for path, width, is_gated, matrices in _activations(model, parent, children[name], following):
             holder, _, attribute = path.rpartition(".")
-            slot = Slot(f"{name}.{path}".removeprefix("."), parent.get_submodule(holder), attribute, width, is_gated)
+            full_name = f"{name}.{path}".removeprefix(".")
+            slot = Slot(full_name, parent.get_submodule(holder), attribute, width, is_gated, matrices)
             slots.setdefault((id(slot.parent), attribute), slot)
     return list(slots.values())
-
-
-def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slot]:
-    """The slots whose names match a pattern of `where`, or else those of the feed-forward blocks. Raises BadInput."""
-    names = [slot.name for slot in slots]
-    if not slots:
-        raise nothing_to_replace(model, "no attribute of the model is an activation function")
-    if where is not None:
-        patterns = [where] if isinstance(where, str) else where
-        if not patterns:
-            raise BadInput(Problem("has no pattern", key="where", hint="leave it out for all feed-forward blocks"))
-        for pattern in patterns:
-            if not any(fnmatchcase(name, pattern) for name in names):
-                hint = did_you_mean(pattern, names) or f"the model has {some(names)}"
-                raise BadInput(Problem(f"no activation's name matches '{pattern}'", key="where", hint=hint))
-        matches = [slot for slot in slots if any(fnmatchcase(slot.name, pattern) for pattern in patterns)]
-        return [slot for slot in matches if not slot.is_inside(matches)]
-
-    blocks = [slot for slot in slots if slot.width]
-    if not blocks:
-        hint = f"where='PATTERN' chooses among the others: {some(names)}"
-        raise nothing_to_replace(model, f"no feed-forward block has its activation as an attribute ({hint})")
-    # Beside numbered layers, something that looks like a block is a head or a projector.
-    in_layers = [slot for slot in blocks if any(part.isdigit() for part in slot.name.split(".")[:-1])]
-    return in_layers or blocks
-
-
-def nothing_to_replace(model: nn.Module, reason: str) -> BadInput:
-    """The error for a model that has no activation to replace, which most often calls its function inline."""
-    blocks = [part for part in model.modules() if _block_width(_matrices(part.children())) or _experts(part)]
-    return BadInput(f"nothing to replace: {reason}. {lines_to_change(blocks)}")
 
 
 def some(names: Sequence[str]) -> str:
@@ -234,14 +202,14 @@ def on_cpu_in_fp64(function: Any) -> Function:
 
 def _activations(
     model: nn.Module, parent: nn.Module, children: dict[str, nn.Module], following: Sequence[nn.Module]
-) -> Iterator[tuple[str, int | None, bool]]:
-    """Yields the path to each activation that `parent` calls, its block's width if any, and whether that is gated."""
+) -> Iterator[tuple[str, int | None, bool, tuple[Matrix, ...]]]:
+    """Yields the path to each activation that `parent` calls, and the fields of a Slot that describe its block."""
     matrices = _matrices(children.values())
     if len(matrices) == 1 and following:  # in BERT, the way back is in the next module
         matrices += _matrices(following[0].children())
-    of_block = matrices if _block_width(matrices) else _experts(parent)
-    width = _block_width(of_block)
-    is_gated = _has_gate(of_block) and not isinstance(parent, nn.Sequential)
+    of_block = matrices if block_width(matrices) else _experts(parent)
+    width = block_width(of_block)
+    is_gated = has_gate(of_block) and not isinstance(parent, nn.Sequential)
     is_plain_mlp = len(matrices) > 1 and _count_matrices(parent) == _count_matrices(model) == len(matrices)
 
     candidates: dict[str, Any] = dict(children)
@@ -250,17 +218,17 @@ def _activations(
     for position, (attribute, function) in enumerate(candidates.items()):
         if isinstance(parent, nn.Sequential):  # only here is the order of the attributes that of the calls
             layers = list(children.values())
-            matrices = _matrices(layers[:position])[-1:] + _matrices(layers[position:])[:1]
-            width = _block_width(matrices)
+            of_block = matrices = _matrices(layers[:position])[-1:] + _matrices(layers[position:])[:1]
+            width = block_width(matrices)
         if is_plain_mlp and len(matrices) > 1:
             width = matrices[0].outputs
         copies = getattr(function, "modules_to_save", None)
         if isinstance(copies, nn.ModuleDict):  # peft's wrapper must stay, since it saves what is inside
             for adapter in function.active_adapters:
                 if adapter in copies and _is_activation(copies[adapter], width):
-                    yield f"{attribute}.modules_to_save.{adapter}", width, is_gated
+                    yield f"{attribute}.modules_to_save.{adapter}", width, is_gated, tuple(of_block)
         elif _is_activation(function, width):
-            yield attribute, width, is_gated
+            yield attribute, width, is_gated, tuple(of_block)
 
 
 def _is_function(key: str, value: Any) -> bool:
@@ -319,7 +287,13 @@ def _count_matrices(module: nn.Module) -> int:
     return sum(not is_lazy(parameter) and parameter.ndim > 1 for parameter in module.parameters())
 
 
-def _block_width(matrices: Sequence[Matrix]) -> int | None:
+def block_matrices(module: nn.Module) -> list[Matrix]:
+    """The module's matrices, if they lead to another width and back."""
+    matrices = _matrices(module.children())
+    return matrices if block_width(matrices) else _experts(module)
+
+
+def block_width(matrices: Sequence[Matrix]) -> int | None:
     """F, if a matrix from d to F, or to a gate and a value of F each, is followed by one from F to d."""
     widths = []
     for up, down in pairwise(matrices):
@@ -328,9 +302,9 @@ def _block_width(matrices: Sequence[Matrix]) -> int | None:
     return max(widths)[1] if widths else None
 
 
-def _has_gate(matrices: Sequence[Matrix]) -> bool:
+def has_gate(matrices: Sequence[Matrix]) -> bool:
     """Whether a block's matrices lead from d to twice as many values as they lead back."""
-    width = _block_width(matrices)
+    width = block_width(matrices)
     if width is None:
         return False
     down = [matrix for matrix in matrices if matrix.inputs == width][-1]
@@ -348,4 +322,4 @@ def _experts(parent: nn.Module) -> list[Matrix]:
     stacks = [weight for weight in weights if weight.ndim == 3] or weights  # a stack's biases are (E, .)
     as_in_linear = [Matrix(weight.shape[-1], weight.shape[-2]) for weight in stacks]
     transposed = [Matrix(outputs, inputs) for inputs, outputs in as_in_linear]
-    return next(filter(_block_width, (as_in_linear, transposed)), [])
+    return next(filter(block_width, (as_in_linear, transposed)), [])

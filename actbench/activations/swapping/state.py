@@ -123,7 +123,8 @@ def _before_loading(activation: Any, state: dict[str, Any], prefix: str, *lists:
             errors.append(f"{saved.slot} was saved as {saved.function()}, but is {ours.function()} ({hint})")
             del state[key]  # or torch would report its shape too
             return
-        set_record(activation, saved.model_copy(update={"slot": ours.slot, "name": ours.name}))
+        unchanged = {"slot": ours.slot, "name": ours.name, "takes_value": ours.takes_value}
+        set_record(activation, saved.model_copy(update=unchanged))
         state[key] = activation.swap_record.as_tensor().to(state[key].device)
 
     coordinates = coordinates_of(activation)

@@ -9,7 +9,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block, open_indices, per_layer
+from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block
 from actbench.activations.base import UNSCALED, Activation, Scale
 from actbench.activations.constructor import is_gated
 from actbench.activations.distance import relative_error
@@ -17,23 +17,23 @@ from actbench.activations.functions.rational import RAF
 from actbench.activations.notation import name_and_options
 from actbench.activations.options import expand_single, scale_from
 from actbench.activations.registry import get
-from actbench.activations.swapping.adapters import follow_adapters
+from actbench.activations.swapping.adapters import active_adapter, end_loans, lend
 from actbench.activations.swapping.bypass import check_bypassed
-from actbench.activations.swapping.checks import check_adapter, check_training, watch
+from actbench.activations.swapping.checks import watch
+from actbench.activations.swapping.choosing import choose, nothing_to_replace
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.downstream import check_downstream, check_products
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.plain_blocks import made_plain
-from actbench.activations.swapping.ranks import share_start
-from actbench.activations.swapping.record import SwapRecord, fp32_by_default
+from actbench.activations.swapping.ranks import check_unwrapped, share_start
+from actbench.activations.swapping.record import SwapRecord, fp32_by_default, record_of
 from actbench.activations.swapping.scratch import check_blocks, options_in_slot, takes_value
 from actbench.activations.swapping.slots import (
+    PEFT_COPY,
     PROBE_WIDTH,
     Slot,
     all_slots,
-    choose,
     install,
-    nothing_to_replace,
     on_cpu_in_fp64,
     some,
     undone_on_error,
@@ -132,6 +132,10 @@ def swap(
     if plain_blocks and (not from_scratch or is_gated(get(name), options)):
         hint = "leave it out" if from_scratch else "add from_scratch=True"
         raise BadInput(Problem("is for a new model, and a function of one input", key="plain_blocks", hint=hint))
+    checks_downstream = from_scratch and where is None
+    adapter = active_adapter(model)
+    if plain_blocks and adapter:
+        raise BadInput(Problem("an adapter cannot save whole blocks", key="plain_blocks", hint="leave it out"))
     blocks = made_plain(model, where) if plain_blocks else nullcontext(where)
     with blocks as where, torch.inference_mode(False), torch.no_grad(), evaluating(model):
         slots = all_slots(model)
@@ -142,29 +146,34 @@ def swap(
             unused = some([slot.name for slot in before.bypassed])
             raise nothing_to_replace(model, f"the model has {unused}, but computes its blocks without them")
         check_bypassed(before.bypassed, chosen)
-        if from_scratch:
+        if checks_downstream:
             check_downstream(model, chosen, sample)
 
         with torch.device("cpu"), fp32_by_default():
             check_blocks(name, options, chosen, from_scratch)
             built = []
             for slot in chosen:
-                of_slot = options_in_slot(name, options, slot, slots) if from_scratch else options
+                of_slot = options_in_slot(name, options, slot, slots)
                 built.append(_build(slot, name, of_slot, before.inputs.get(slot), start, sample is not None))
+        learns = bool(trainable(built[0][0]))
+        if learns:
+            check_unwrapped(model)
         with undone_on_error(model, chosen):
             for slot, (activation, _) in zip(chosen, built, strict=True):
+                if adapter and not PEFT_COPY.search(slot.name):
+                    lend(activation, slot)
                 install(model, slot, activation)
             if sample is None:
                 check_products(model, chosen)
             moved = None if sample is None else _moved(model, name, sample, before.output)
-            check_adapter(model)  # a program may turn warnings into errors
     for slot in chosen:
         slot.get().train(slot.parent.training)
     watch(model, chosen)
-    follow_adapters(model, chosen)
+    if adapter:
+        end_loans(model, adapter)
 
     kept = [slot.name for slot in slots if slot not in chosen and not (slot.is_inside(slots) or slot.is_set_aside)]
-    for_trained_model = bool(trainable(chosen[0].get())) and not from_scratch
+    for_trained_model = learns and not from_scratch
     waits_for_value = isinstance(built[0][0], GateAndValue)
     return Swap(name, [replacement for _, replacement in built], kept, moved, for_trained_model, waits_for_value)
 
@@ -193,13 +202,8 @@ def _check_activation(name: str, options: Mapping[str, Any], start: Start) -> No
         raise BadInput(Problem("each block's own width is used", key="width", hint="leave it out"))
     if is_block(options):
         raise BadInput(Problem("a swap replaces activations, not whole blocks", key=BLOCK, hint=ONLY_THE_GATE))
-    if start.from_scratch:
-        return
-    if start.scale != UNSCALED:
+    if start.scale != UNSCALED and not start.from_scratch:
         raise BadInput(Problem("is for a training from scratch", key="matched_scale", hint="add from_scratch=True"))
-    defaults = [index.name for index in open_indices(get(name), options) if index.default is not index.empty]
-    for key in (*defaults, *per_layer(options)):
-        warnings.warn(f"every layer gets the same {key}: swap them one by one, with where= and {key}=", stacklevel=4)
 
 
 def _build(
@@ -256,7 +260,7 @@ def parameter_groups(
     model: nn.Module, lr: float, weight_decay: float | None, activation_lr: float | None
 ) -> list[dict[str, Any]]:
     """See `actbench.parameter_groups`."""
-    check_training(model)
+    _check_frozen(model)
     if activation_lr is None and lr > WHITENED_LR and any(map(_is_whitened, model.modules())):
         slower = f"the coefficients learn at an activation_lr of {WHITENED_LR:g}, more slowly than the weights"
         warnings.warn(f"{slower}, which suits a trained model. {FROM_SCRATCH}", stacklevel=3)
@@ -280,6 +284,14 @@ def parameter_groups(
         group = {"name": name, "params": members[name, rate, decay], "lr": rate}
         groups.append(group if decay is None else {**group, "weight_decay": decay})
     return groups
+
+
+def _check_frozen(model: nn.Module) -> None:
+    coefficients = [parameter for module in model.modules() if record_of(module) for parameter in module.parameters()]
+    is_frozen = bool(coefficients) and not any(coefficient.requires_grad for coefficient in coefficients)
+    if is_frozen and any(parameter.requires_grad for parameter in model.parameters()):
+        message = "the swapped activations are frozen: if they should learn, call requires_grad_() on them"
+        warnings.warn(message, stacklevel=4)
 
 
 def _is_whitened(module: nn.Module) -> bool:

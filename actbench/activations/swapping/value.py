@@ -16,7 +16,7 @@ from actbench.activations.functions.gated import GateOf
 from actbench.errors import BadInput, Problem
 
 MULTIPLICATIONS = (torch.mul, Tensor.mul, Tensor.__mul__, Tensor.__rmul__)
-BY_HAND = "write the block as down(act(gate(x)) * up(x))"
+BY_HAND = "write the block as down(act(gate(x)) * up(x)), or swap in a function of the gate alone"
 
 
 class NotAProduct(BadInput, AttributeError):

@@ -13,7 +13,7 @@ from actbench.activations import create
 from support.faults import refusal
 from support.foreign_models import INNER, LLAMA, WIDTH, build, logits, train
 
-pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:the model's config", "ignore:The .grad attr")
+pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:The .grad attr")
 
 
 def inputs():
@@ -107,3 +107,27 @@ def test_a_gate_that_is_sparse_only_in_long_rows_gets_its_value(write):
     done = actbench.swap(block, f"{write(SPARSE, 'sparse.py')}:largest_eight", from_scratch=True)
     torch.testing.assert_close(block(x), expected)
     assert "take a value of 1" in repr(done)
+
+
+SCHEDULED = """
+import torch
+
+class Scheduled(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.register_buffer("shift", torch.zeros(()))
+
+    def forward(self, gate, value):
+        return gate.relu() * (value + self.shift)
+"""
+
+
+def test_a_function_that_starts_as_a_product_follows_its_buffer(write):
+    block, x = Block(torch.mul), inputs()
+    actbench.swap(block, f"{write(SCHEDULED, 'scheduled.py')}:Scheduled")
+    next(buffer for name, buffer in block.named_buffers() if name.endswith("shift")).fill_(2)
+    gate, value = block.up(x).chunk(2, -1)
+    restored = actbench.restore(Block(torch.mul), block.state_dict(), trust_code=True)
+    restored.load_state_dict(block.state_dict())
+    for each in (block, restored):
+        torch.testing.assert_close(each(x), block.down(gate.relu() * (value + 2)))

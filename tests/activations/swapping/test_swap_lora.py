@@ -1,4 +1,4 @@
-"""With peft, in either order, the coefficients learn and come back, or a warning says what to write."""
+"""With peft, in either order, the coefficients learn and come back."""
 
 import copy
 
@@ -11,7 +11,6 @@ from support.faults import refusal
 from support.foreign_models import build, logits, train
 
 pytestmark = pytest.mark.filterwarnings("error:.*swapped activations")
-ADVICE = r'modules_to_save=\["act_fn"\]'
 
 
 def with_lora(model, target="up_proj", **settings):
@@ -19,34 +18,51 @@ def with_lora(model, target="up_proj", **settings):
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:.*unexpected adapter keys")  # where `restore` comes last
 @pytest.mark.parametrize("swap_first", [True, False])
-@pytest.mark.parametrize(("kind", "target", "saved"), [("llama", "up_proj", "act_fn"), ("by_hand", "qkv", "mlp.1")])
-def test_coefficients_in_modules_to_save_learn_and_come_back(kind, target, saved, swap_first, tmp_path):
+@pytest.mark.parametrize(
+    ("kind", "settings"),
+    [
+        ("llama", {"target_modules": ["up_proj"], "task_type": "CAUSAL_LM"}),
+        ("llama", {"target_modules": ["up_proj"], "modules_to_save": ["act_fn"]}),
+        ("by_hand", {"target_modules": ["qkv"]}),
+        ("by_hand", {"target_modules": ["qkv"], "modules_to_save": ["mlp.1"]}),
+        ("mixtral", {"target_modules": "all-linear"}),  # peft wraps the stack of experts
+    ],
+)
+def test_coefficients_learn_and_come_back(kind, settings, swap_first, tmp_path):
     model, batch = build(kind)
     if swap_first:
-        actbench.swap(model, "raf", sample=batch)
-    model = with_lora(model, target, modules_to_save=[saved]).eval()
+        actbench.swap(model, "swish_beta", sample=batch)
+    reference = logits(model, batch)
+    model = get_peft_model(model, LoraConfig(r=2, **settings)).eval()
     if not swap_first:
-        assert len(actbench.swap(model, "raf", sample=batch).replaced) == 2
+        assert len(actbench.swap(model, "swish_beta", sample=batch).replaced) == 2
     before = logits(model, batch)
     train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=0, activation_lr=0.02)))
     after = logits(model, batch)
     assert not torch.allclose(after, before, atol=1e-3)
+    with model.disable_adapter():
+        torch.testing.assert_close(logits(model, batch), reference)
 
     model.save_pretrained(tmp_path)
     loaded = PeftModel.from_pretrained(actbench.restore(build(kind)[0], tmp_path), tmp_path)
+    not_restored = PeftModel.from_pretrained(build(kind)[0], tmp_path)
     restored_last = actbench.restore(PeftModel.from_pretrained(build(kind)[0], tmp_path), tmp_path)
-    for each in (loaded, restored_last, model.merge_and_unload()):
+    for each in (loaded, not_restored, restored_last, model.merge_and_unload()):
         torch.testing.assert_close(logits(each, batch), after)
+    if kind != "by_hand":
+        merged = loaded.merge_and_unload()
+        merged.save_pretrained(tmp_path / "merged")
+        merged = actbench.restore(type(merged).from_pretrained(tmp_path / "merged"), tmp_path / "merged")
+        torch.testing.assert_close(logits(merged, batch), after)
 
 
-def save_adapter(folder, activation, saved="act_fn", swap_first=False):
+def save_adapter(folder, activation, saved=None, swap_first=False):
     """Trains and saves an adapter for the Llama, and returns its logits."""
     model, batch = build("llama")
     if swap_first:
         actbench.swap(model, activation)
-    model = with_lora(model, "q_proj", modules_to_save=[saved])
+    model = with_lora(model, "q_proj", modules_to_save=saved and [saved])
     if not swap_first:
         actbench.swap(model, activation)
     train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=0.01, activation_lr=0.02)), steps=1)
@@ -56,7 +72,7 @@ def save_adapter(folder, activation, saved="act_fn", swap_first=False):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("swap_first", [True, False])
-@pytest.mark.parametrize(("activation", "saved"), [("prelu", "act_fn"), ("relu2", "act_fn"), ("prelu", "mlp")])
+@pytest.mark.parametrize(("activation", "saved"), [("prelu", "act_fn"), ("relu2", None), ("prelu", "mlp")])
 def test_a_loaded_adapter_leaves_the_base_model_as_it_was(activation, saved, swap_first, tmp_path):
     adapted = save_adapter(tmp_path, activation, saved, swap_first)
     base, batch = build("llama")
@@ -84,8 +100,9 @@ def test_the_base_model_keeps_whatever_function_it_has(own, tmp_path):
         assert torch.equal(logits(model, batch), before)
 
 
-def test_an_adapter_that_transformers_loads_leaves_the_base_model_too(tmp_path):
-    adapted = save_adapter(tmp_path, "prelu")
+@pytest.mark.parametrize("saved", [None, "act_fn"])
+def test_an_adapter_that_transformers_loads_leaves_the_base_model_too(saved, tmp_path):
+    adapted = save_adapter(tmp_path, "prelu", saved)
     model, batch = build("llama")
     before = logits(model, batch)
     actbench.restore(model, tmp_path).load_adapter(str(tmp_path))
@@ -95,7 +112,7 @@ def test_an_adapter_that_transformers_loads_leaves_the_base_model_too(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("saved", ["act_fn", "mlp"])
+@pytest.mark.parametrize("saved", [None, "act_fn", "mlp"])
 def test_each_further_adapter_brings_its_own_activations(saved, tmp_path):
     expected = {name: save_adapter(tmp_path / name, name, saved) for name in ("prelu", "xielu")}
     base, batch = build("llama")
@@ -107,12 +124,11 @@ def test_each_further_adapter_brings_its_own_activations(saved, tmp_path):
         torch.testing.assert_close(logits(model, batch), adapted)
 
 
-def test_a_restore_among_several_adapters_says_which_one_it_changes(tmp_path):
+def test_a_restore_among_several_adapters_is_refused(tmp_path):
     save_adapter(tmp_path, "relu2")
     model = PeftModel.from_pretrained(actbench.restore(build("llama")[0], tmp_path), tmp_path)
     model.load_adapter(tmp_path, "second")
-    with pytest.warns(UserWarning, match="several adapters"):
-        actbench.restore(model, tmp_path)
+    assert "several adapters" in refusal(actbench.restore, model, tmp_path)
 
 
 def test_a_further_adapter_runs_only_code_that_was_trusted(write, tmp_path):
@@ -133,29 +149,31 @@ def test_a_figure_shows_only_the_adapters_functions(tmp_path):
     assert "Layer 2" in text and "original" not in text
 
 
-@pytest.mark.parametrize("activation", ["prelu", "relu2"])
-def test_a_swap_after_lora_says_what_to_write(activation):
-    with pytest.warns(UserWarning, match=ADVICE):
-        actbench.swap(with_lora(build("llama")[0]), activation)
+def test_an_adapter_that_transformers_loads_raises_until_it_is_restored(tmp_path):
+    adapted = save_adapter(tmp_path, "prelu")
+    model, batch = build("llama")
+    model.load_adapter(str(tmp_path))
+    assert "actbench.restore" in refusal(model, **batch)
+    torch.testing.assert_close(logits(actbench.restore(model, tmp_path), batch), adapted)
 
 
-def test_the_advice_names_no_other_module():
-    with pytest.warns(UserWarning, match=r'modules_to_save=\["mlp.1"\]'):
-        actbench.swap(with_lora(build("by_hand")[0], "qkv"), "relu")
-
-
-@pytest.mark.parametrize("thawed", [False, True])
-def test_lora_after_a_swap_says_what_to_write_whoever_makes_the_optimiser(thawed):
+def test_a_resumed_adapter_keeps_the_coefficients_that_the_optimiser_holds(tmp_path):
+    adapted = save_adapter(tmp_path, "prelu")
     base, batch = build("llama")
-    actbench.swap(base, "prelu")
-    base(**batch)
-    model = with_lora(base, task_type="CAUSAL_LM")
-    for layer in base.model.layers:
-        layer.mlp.act_fn.requires_grad_(thawed)
-    with pytest.warns(UserWarning, match=ADVICE):
-        actbench.parameter_groups(model, lr=1e-3)
-    with pytest.warns(UserWarning, match=ADVICE):
-        model(**batch)
+    model = with_lora(base, "q_proj")
+    actbench.swap(model, "prelu")
+    parameters = set(model.parameters())
+    model.load_adapter(tmp_path, "default", is_trainable=True)
+    assert set(model.parameters()) == parameters
+    torch.testing.assert_close(logits(model, batch), adapted)
+
+
+def test_an_adapter_without_activations_loads_into_a_swapped_model(tmp_path):
+    with_lora(build("llama")[0]).save_pretrained(tmp_path)
+    model, batch = build("llama")
+    actbench.swap(model, "prelu")
+    swapped = logits(model, batch)
+    assert torch.equal(logits(PeftModel.from_pretrained(model, tmp_path, is_trainable=True), batch), swapped)
 
 
 def test_frozen_coefficients_are_reported_only_where_something_else_learns():

@@ -10,7 +10,7 @@ import actbench
 from actbench.activations import create
 from support.faults import refusal
 
-pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:the model's config still names")
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 IDS = torch.arange(3, 11)[None]
 PLAIN = {"from_scratch": True, "plain_blocks": True}
@@ -70,8 +70,7 @@ def test_blocks_that_are_built_after_the_loading_are_not_left_random_in_silence(
     actbench.swap(saved, "prelu", **PLAIN)
     saved.save_pretrained(tmp_path)
     actbench.swap(rebuilt, "gelu", **PLAIN)
-    with pytest.warns(UserWarning, match="mlp.0.weight is not the saved matrix.*load_state_dict"):
-        actbench.restore(rebuilt, tmp_path)
+    assert "mlp.0.weight is not the saved matrix" in refusal(actbench.restore, rebuilt, tmp_path)
 
 
 class Matrix(nn.Module):
@@ -135,7 +134,8 @@ def test_rounding_in_fp16_is_not_taken_for_a_further_step():
         ("geglu", torch.square),
     ],
 )
-def test_a_block_that_changes_the_activations_output_is_named(name, then, sample):
+def test_a_block_that_changes_the_activations_output_is_refused_unless_it_is_named(name, then, sample):
     actbench.swap(two(name == "geglu"), name, from_scratch=True, sample=sample)
-    with pytest.warns(UserWarning, match="ByHand changes the output of 0.act before its second matrix"):
-        actbench.swap(two(name == "geglu", then), name, from_scratch=True, sample=sample)
+    model, options = two(name == "geglu", then), {"from_scratch": True, "sample": sample}
+    assert "ByHand changes the output of 0.act" in refusal(actbench.swap, model, name, **options)
+    assert len(actbench.swap(model, name, where="*.act", **options).replaced) == 2

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 import actbench
+from support.faults import refusal
 from support.foreign_models import Gpt, token_ids
 from support.paths import ROOT
 
@@ -28,7 +29,6 @@ def test_ranks_start_alike_and_their_checkpoints_load_under_ddp_and_fsdp(tmp_pat
             rank.kill()
 
 
-def test_a_rank_that_has_not_joined_its_group_is_warned(monkeypatch):
+def test_a_rank_that_has_not_joined_its_group_is_refused(monkeypatch):
     monkeypatch.setenv("WORLD_SIZE", "2")
-    with pytest.warns(UserWarning, match="init_process_group"):
-        actbench.swap(Gpt(), "prelu", sample=token_ids())
+    assert "init_process_group" in refusal(actbench.swap, Gpt(), "prelu", sample=token_ids())

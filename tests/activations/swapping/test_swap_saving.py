@@ -9,18 +9,26 @@ import sys
 
 import pytest
 import torch
+from peft import LoraConfig, get_peft_model
 from safetensors.torch import load_file, save_file
 from tokenizers import Tokenizer, models, pre_tokenizers
-from transformers import AutoModel, PreTrainedTokenizerFast, Trainer, TrainingArguments
+from torch.distributed.fsdp import fully_shard
+from transformers import (
+    AutoModel,
+    AutoModelForCausalLM,
+    BloomConfig,
+    PreTrainedTokenizerFast,
+    Trainer,
+    TrainingArguments,
+)
 
 import actbench
 from actbench.activations import create
 from actbench.activations.swapping.record import RECORD
 from actbench.errors import BadInput
+from support.faults import refusal
 from support.foreign_models import TRANSFORMERS, Gpt, build, logits, token_ids, train
 from support.paths import ROOT
-
-pytestmark = pytest.mark.filterwarnings("ignore:the model's config still names")
 
 MINE = """
 import torch
@@ -44,6 +52,22 @@ model, state = Gpt().eval(), load_file("model.safetensors")
 actbench.restore(model, state, trust_code=True).load_state_dict(state)
 assert torch.equal(model(token_ids()), torch.load("logits.pt"))
 """
+LOAD_ELSEWHERE = """
+import peft, pytest, torch
+from transformers import AutoModelForCausalLM, BloomForCausalLM
+
+for cls in (AutoModelForCausalLM, BloomForCausalLM):
+    with pytest.raises(ValueError, match="actbench.restore"):
+        cls.from_pretrained("swapped")
+with pytest.raises(ValueError, match="actbench.restore"):
+    peft.PeftModel.from_pretrained(BloomForCausalLM.from_pretrained("base"), "adapter")
+
+import actbench
+
+ids, expected = torch.load("expected.pt")
+model = AutoModelForCausalLM.from_pretrained("swapped")
+torch.testing.assert_close(actbench.restore(model, "swapped")(ids).logits, expected)
+"""
 
 
 def trained(kind, activation="raf", **options):
@@ -57,13 +81,65 @@ def trained(kind, activation="raf", **options):
 @pytest.mark.parametrize(
     ("kind", "activation"), [*((kind, "prelu") for kind in TRANSFORMERS), ("gpt2", "raf"), ("gpt2", "relu2")]
 )
-def test_from_pretrained_reports_the_activations_and_restore_brings_them_back(kind, activation, tmp_path):
+def test_a_loaded_model_raises_until_restore_brings_its_activations_back(kind, activation, tmp_path):
     model, batch = trained(kind, activation)
     model.save_pretrained(tmp_path, max_shard_size="20KB")
     loaded, report = type(model).from_pretrained(tmp_path, output_loading_info=True)
     assert any("needs_actbench_restore" in key for key in report["unexpected_keys"])
+    for module in (loaded, loaded.base_model):
+        assert "actbench.restore" in refusal(module, **batch)
+    assert "actbench.restore" in refusal(loaded.save_pretrained, tmp_path / "again")
     actbench.restore(loaded, tmp_path)
     torch.testing.assert_close(logits(loaded, batch), logits(model, batch))
+
+
+@pytest.mark.slow
+def test_a_program_without_actbench_cannot_load_it_and_is_told_how(tmp_path):
+    """Bloom's config does not name its activation."""
+    config = BloomConfig(vocab_size=50, hidden_size=16, n_layer=2, n_head=2, initializer_range=0.3)
+    model = AutoModelForCausalLM.from_config(config).eval()
+    model.save_pretrained(tmp_path / "base")
+    actbench.swap(model.transformer, "relu2")
+    model.save_pretrained(tmp_path / "swapped")
+    torch.save([token_ids(), model(token_ids()).logits.detach()], tmp_path / "expected.pt")
+    get_peft_model(model, LoraConfig(task_type="CAUSAL_LM")).save_pretrained(tmp_path / "adapter")
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    subprocess.run([sys.executable, "-c", LOAD_ELSEWHERE], check=True, cwd=tmp_path, env=environment)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "options", "configured", "needs_restore"),
+    [
+        ("llama", "swiglu", {}, "silu", False),
+        ("llama", "relu2", {}, "relu2", False),
+        ("llama", "geglu", {}, "silu", True),
+        ("llama", "bounded_swiglu", {}, "silu", True),
+        ("llama", "silu", {"from_scratch": True, "plain_blocks": True}, "silu", True),
+        ("llama", "relu2", {"where": "*.0.*"}, "relu2", True),
+        ("bert", "relu2", {}, "relu2", True),  # the config would change the head's function too
+    ],
+)
+def test_restore_is_needed_unless_the_config_describes_the_model(
+    kind, name, options, configured, needs_restore, tmp_path
+):
+    model, batch = build(kind)
+    actbench.swap(model, name, **options)
+    model.config.hidden_act = configured
+    model.save_pretrained(tmp_path)
+    loaded = type(model).from_pretrained(tmp_path)
+    if needs_restore:
+        assert "actbench.restore" in refusal(loaded, **batch)
+    else:
+        torch.testing.assert_close(logits(loaded, batch), logits(model, batch))
+
+
+def test_a_baseline_that_shares_the_config_is_saved_and_loaded_as_ever(tmp_path):
+    model, batch = build("gpt2")
+    baseline = type(model)(model.config).eval()
+    actbench.swap(model, "relu2")
+    for each in (model, baseline):
+        each.save_pretrained(tmp_path)
+    assert torch.equal(logits(type(model).from_pretrained(tmp_path), batch), logits(baseline, batch))
 
 
 @pytest.mark.slow
@@ -239,6 +315,12 @@ def mesh(monkeypatch):
     torch.distributed.init_process_group("gloo", store=torch.distributed.HashStore(), rank=0, world_size=1)
     yield torch.distributed.init_device_mesh("cpu", (1,))
     torch.distributed.destroy_process_group()
+
+
+@pytest.mark.parametrize("wrap", [torch.nn.parallel.DistributedDataParallel, fully_shard])
+def test_coefficients_that_the_ranks_would_not_share_are_refused(wrap, mesh):
+    model = wrap(Gpt(), mesh=mesh) if wrap is fully_shard else wrap(Gpt())
+    assert "swap before" in refusal(actbench.swap, model, "prelu")
 
 
 @pytest.mark.slow

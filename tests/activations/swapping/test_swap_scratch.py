@@ -128,3 +128,9 @@ def test_a_swap_for_a_trained_model_names_the_other_way():
     assert "from_scratch=True" in repr(actbench.swap(model, "prelu"))
     with pytest.warns(UserWarning, match="more slowly than the weights.*from_scratch=True"):
         actbench.parameter_groups(model, lr=0.01)
+
+
+def test_a_trained_model_passes_each_layer_its_index_too():
+    model = Gpt()
+    actbench.swap(model, "mine.py:Deep", fit=False)
+    assert [block.mlp[1](torch.ones(1, 1)).item() for block in model.blocks] == [1, 2]

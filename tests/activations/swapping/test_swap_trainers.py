@@ -1,8 +1,6 @@
-"""What trainers do to a model after a swap either leaves its activations right, or gets a warning."""
+"""What trainers do to a model after a swap either leaves its activations right, or raises."""
 
 import importlib
-import warnings
-from contextlib import nullcontext
 
 import pytest
 import torch
@@ -12,6 +10,7 @@ from torch.utils.checkpoint import checkpoint
 
 import actbench
 from actbench.activations import create, get
+from actbench.errors import BadInput
 from support.faults import refusal
 from support.foreign_models import build
 
@@ -50,7 +49,7 @@ def layers():
 
 
 @pytest.mark.parametrize("patched", ["block", "class", "layer"])
-def test_a_patched_forward_that_skips_the_activation_is_warned_of(patched, monkeypatch):
+def test_a_patched_forward_that_skips_the_activation_raises(patched, monkeypatch):
     model, x = layers()
     actbench.swap(model, "relu2")
     model(x).sum().backward()
@@ -59,15 +58,30 @@ def test_a_patched_forward_that_skips_the_activation_is_warned_of(patched, monke
     else:
         module = model[1].mlp if patched == "block" else model[1]
         module.forward = model[1].mlp.fused
-    with pytest.warns(UserWarning, match="ran without calling its swapped activation 'relu2'"):
+    with pytest.raises(BadInput, match="ran without calling its swapped activation 'relu2'"):
         model(x)
 
 
-def test_a_block_that_is_patched_before_the_swap_is_warned_of():
+def test_a_block_that_is_patched_before_the_swap_is_refused():
     model, x = layers()
     model[1].mlp.forward = model[1].mlp.fused
-    with pytest.warns(UserWarning, match="keep the old function.* 1.mlp.act"):
-        assert actbench.swap(model, "relu2", sample=x).kept == ["1.mlp.act"]
+    assert "without calling 1.mlp.act" in refusal(actbench.swap, model, "relu2", sample=x)
+    assert actbench.swap(model, "relu2", sample=x, where="[02].*").kept == ["1.mlp.act"]
+
+
+def test_a_layer_may_skip_its_whole_block_and_an_expert_may_get_no_tokens():
+    class Idle(Mlp):
+        def forward(self, x):
+            return super().forward(x) if len(x) else x
+
+    class Skipping(Layer):
+        def forward(self, x):
+            return x
+
+    model, x = layers()
+    model[1], model[2].mlp = Skipping(), Idle()
+    actbench.swap(model, "relu2")
+    assert torch.equal(model[1](x), x) and model[2].mlp(x[:0]).shape == (0, 4)
 
 
 def test_a_spare_activation_beside_the_one_in_use_is_no_patch():
@@ -77,11 +91,11 @@ def test_a_spare_activation_beside_the_one_in_use_is_no_patch():
 
 
 @pytest.mark.slow
-def test_a_compiled_model_that_skips_the_activation_is_warned_of(monkeypatch):
+def test_a_compiled_model_that_skips_the_activation_raises(monkeypatch):
     model, x = layers()
     monkeypatch.setattr(Mlp, "forward", Mlp.fused)
     actbench.swap(model, "relu2")
-    with pytest.warns(UserWarning, match="Mlp ran without calling"):
+    with pytest.raises(Exception, match="Mlp ran without calling"):
         torch.compile(model, backend="eager", fullgraph=True)(x)
 
 
@@ -152,7 +166,7 @@ def test_a_created_activation_keeps_its_start_through_to_empty(name, built_on, m
 def test_an_activation_that_never_had_values_says_so():
     with torch.device("meta"):
         activation = get("poly_norm")()
-    with pytest.warns(UserWarning, match="to_empty leaves its coefficients uninitialised"):
+    with pytest.warns(UserWarning, match="to_empty leaves its coefficients"):
         activation.to_empty(device="cpu")
 
 
@@ -162,8 +176,7 @@ def test_an_activation_that_cannot_get_values_is_refused():
         assert "after init_empty_weights" in refusal(create, "raf")
 
 
-def test_coefficients_that_from_pretrained_does_not_find_are_warned_of(tmp_path, monkeypatch):
-    monkeypatch.setattr(torch, "empty_like", lambda x, device: torch.full_like(x, torch.nan, device=device))
+def test_coefficients_that_from_pretrained_does_not_find_are_refused(tmp_path):
     plain, batch = build("gpt2")
 
     class Swapped(type(plain)):
@@ -172,14 +185,10 @@ def test_coefficients_that_from_pretrained_does_not_find_are_warned_of(tmp_path,
             actbench.swap(self, "raf", from_scratch=True)
 
     swapped = Swapped(plain.config).eval()
-    with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", "the model's config still names")
-        swapped.save_pretrained(tmp_path / "swapped")
-        plain.save_pretrained(tmp_path / "plain")
-        whole, lacking = (Swapped.from_pretrained(tmp_path / name) for name in ("swapped", "plain"))
-    torch.testing.assert_close(whole(**batch).logits, swapped(**batch).logits)
-    with pytest.warns(UserWarning, match="transformer.h.0.mlp.act are uninitialised"):
-        lacking(**batch)
+    swapped.save_pretrained(tmp_path / "swapped")
+    plain.save_pretrained(tmp_path / "plain")
+    torch.testing.assert_close(Swapped.from_pretrained(tmp_path / "swapped")(**batch).logits, swapped(**batch).logits)
+    assert "coefficients of transformer.h.0.mlp.act" in refusal(Swapped.from_pretrained, tmp_path / "plain")
 
 
 def test_a_coefficient_can_be_read_while_its_offset_is_still_on_the_meta_device():
@@ -188,27 +197,3 @@ def test_a_coefficient_can_be_read_while_its_offset_is_still_on_the_meta_device(
     activation = model.transformer.h[0].mlp.act
     activation.swap_coordinates.offset = torch.nn.Parameter(activation.swap_coordinates.offset.to("meta"))
     assert activation.numerator.is_meta and activation.numerator.shape == (6,)
-
-
-@pytest.mark.parametrize(
-    ("kind", "name", "is_stale"),
-    [("llama", "swiglu", False), ("llama", "geglu", True), ("gpt2", "gelu_fast", False), ("gpt2", "gelu", True)],
-)
-def test_a_config_is_stale_only_if_its_function_differs(kind, name, is_stale, tmp_path):
-    model, _ = build(kind)
-    actbench.swap(model, name, from_scratch=True)
-    with pytest.warns(UserWarning, match="still names") if is_stale else nullcontext():
-        model.save_pretrained(tmp_path)
-
-
-@pytest.mark.parametrize(("kind", "key"), [("llama", "hidden_act"), ("gpt2", "activation_function")])
-def test_a_config_that_names_the_old_function_is_warned_of_once(kind, key, tmp_path):
-    model, _ = build(kind)
-    actbench.swap(model, "relu2")
-    with pytest.warns(UserWarning, match=f"still names the old activation .{key}: "):
-        model.save_pretrained(tmp_path)
-    model.save_pretrained(tmp_path)
-
-    actbench.swap(model, "relu")
-    setattr(model.config, key, "relu")
-    model.save_pretrained(tmp_path)

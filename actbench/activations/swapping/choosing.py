@@ -1,0 +1,166 @@
+"""Chooses the activations that a swap replaces: those of all feed-forward blocks and no others, or those of `where`.
+
+Other modules also have an activation between two matrices: adapters, recurrent mixers, the gate of Gemma's per-layer
+inputs. A module is *certainly* a feed-forward block if it is named as one, or has nothing but a block's matrices.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+
+from torch import nn
+
+from actbench.activations.swapping.inline import lines_to_change
+from actbench.activations.swapping.slots import (
+    PEFT_COPY,
+    Matrix,
+    Slot,
+    block_matrices,
+    block_width,
+    has_gate,
+    matrix_of,
+    some,
+)
+from actbench.errors import BadInput, Problem, did_you_mean
+
+BLOCK_NAME = re.compile(r"(mlp|ffn|feed_?forward|moe|experts?|intermediate)(_?block)?$", re.IGNORECASE)
+HEAD_NAME = re.compile(r"head|pool|project|merger|connector")
+ATTENTION_NAME = re.compile(r"attn|attention", re.IGNORECASE)
+
+
+def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slot]:
+    """The slots whose names match a pattern of `where`, or else those of the feed-forward blocks. Raises BadInput."""
+    slots = [slot for slot in slots if not slot.is_set_aside]
+    if not slots:
+        raise nothing_to_replace(model, "no attribute of the model is an activation function")
+    if where is not None:
+        return _matching(slots, [where] if isinstance(where, str) else where)
+
+    candidates = [slot for slot in slots if slot.width]
+    if not candidates:
+        hint = f"where='PATTERN' chooses among the others: {some([slot.name for slot in slots])}"
+        raise nothing_to_replace(model, f"no feed-forward block has its activation as an attribute ({hint})")
+    chosen = _without_lookalikes(_without_heads(candidates))
+    missed = dict(_missed_blocks(model, candidates, chosen))
+    if missed:
+        kinds = ", ".join(dict.fromkeys(type(block).__name__ for block in missed.values()))
+        raise BadInput(
+            f"some feed-forward blocks have no activation that can be replaced: {some(list(missed))} ({kinds}). "
+            f"To swap only the other blocks, pass {_as_where(chosen)}. {lines_to_change(missed.values())}"
+        )
+    return chosen
+
+
+def nothing_to_replace(model: nn.Module, reason: str) -> BadInput:
+    """The error for a model that has no activation to replace, which most often calls its function inline."""
+    blocks = [module for module in model.modules() if block_matrices(module)]
+    return BadInput(f"nothing to replace: {reason}. {lines_to_change(blocks)}")
+
+
+def _matching(slots: Sequence[Slot], patterns: Sequence[str]) -> list[Slot]:
+    if not patterns:
+        raise BadInput(Problem("has no pattern", key="where", hint="leave it out for all feed-forward blocks"))
+    matches: set[Slot] = set()
+    for pattern in patterns:
+        found = [slot for slot in slots if fnmatchcase(slot.name, pattern) or fnmatchcase(_own_name(slot), pattern)]
+        if not found:
+            names = [slot.name for slot in slots]
+            hint = did_you_mean(pattern, names) or f"the model has {some(names)}"
+            raise BadInput(Problem(f"no activation's name matches '{pattern}'", key="where", hint=hint))
+        matches.update(found)
+    return [slot for slot in slots if slot in matches and not slot.is_inside(matches)]
+
+
+def _own_name(slot: Slot) -> str:
+    """Its name without the part that peft's wrapper adds."""
+    return PEFT_COPY.sub("", slot.name)
+
+
+def _as_where(slots: Sequence[Slot]) -> str:
+    """The argument that chooses these slots."""
+    patterns = dict.fromkeys(re.sub(r"\b\d+\.", "*.", _own_name(slot)) for slot in slots)
+    return f"where={list(patterns)}"
+
+
+def _layer(name: str) -> str:
+    """The numbered layer that a module is in or is, such as "model.layers.3"; empty if there is none."""
+    match = re.match(r"(.*?\.)??\d+(?=\.|$)", name)
+    return match[0] if match else ""
+
+
+def _block_name(slot: Slot) -> str:
+    return _own_name(slot).rpartition(".")[0]
+
+
+def _without_heads(slots: Sequence[Slot]) -> list[Slot]:
+    """Beside numbered layers, something that looks like a block is a head or a projector, unless it has their class."""
+    in_layers = [slot for slot in slots if _layer(_block_name(slot))]
+    if not in_layers:
+        return list(slots)
+    classes = {type(slot.parent) for slot in in_layers} - {nn.Sequential}
+    alike = [slot for slot in slots if type(slot.parent) in classes and not HEAD_NAME.search(slot.name)]
+    return [slot for slot in slots if slot in in_layers or slot in alike]
+
+
+def _without_lookalikes(slots: Sequence[Slot]) -> list[Slot]:
+    """Leaves out each doubtful kind of module that shares a layer with a certain block. Raises BadInput for others."""
+    simple = [slot for slot in slots if _is_simple(slot.parent, slot.matrices)]
+    certain = []
+    for slot in slots:
+        holds_a_block = any(_block_name(other).startswith(f"{_block_name(slot)}.") for other in simple)
+        if _is_named_block(_block_name(slot), slot.parent) or (slot in simple and not holds_a_block):
+            certain.append(slot)
+    if not certain:
+        return list(slots)
+
+    layers = {_layer(_block_name(slot)) for slot in certain}
+    doubtful = [slot for slot in slots if slot not in certain]
+    lookalikes = {type(slot.parent) for slot in doubtful if _layer(_block_name(slot)) in layers}
+    unknown = [slot for slot in doubtful if type(slot.parent) not in lookalikes]
+    if unknown:
+        message = f"cannot tell whether {some([slot.name for slot in unknown])} is in a feed-forward block"
+        hint = f"pass {_as_where([*certain, *unknown])} if it is, and {_as_where(certain)} if not"
+        raise BadInput(Problem(message, hint=hint))
+    return certain
+
+
+def _is_named_block(name: str, module: nn.Module) -> bool:
+    attribute = name.rstrip("0123456789.").rpartition(".")[2]  # "experts" for "mlp.experts.3"
+    return bool(BLOCK_NAME.search(attribute) or BLOCK_NAME.search(type(module).__name__))
+
+
+def _is_simple(module: nn.Module, matrices: Sequence[Matrix]) -> bool:
+    """Whether it has a block's matrices alone, without a convolution, and is no bottleneck as an adapter is."""
+    if any(isinstance(child, nn.Conv1d | nn.Conv2d) for child in module.children()):
+        return False
+    if has_gate(matrices):
+        return len(matrices) <= 3
+    return len(matrices) == 2 and (matrices[0].outputs > matrices[0].inputs or not block_width(matrices))
+
+
+def _missed_blocks(
+    model: nn.Module, candidates: Sequence[Slot], chosen: Sequence[Slot]
+) -> Iterator[tuple[str, nn.Module]]:
+    """Yields the feed-forward blocks that hold no activation, with their names."""
+    blocks = {_block_name(slot) for slot in candidates}
+    holders = {".".join(name.split(".")[:depth]) for name in blocks for depth in range(name.count(".") + 2)}
+    swapped = tuple(f"{_block_name(slot)}." for slot in chosen if _is_named_block(_block_name(slot), slot.parent))
+    has_layers = any(_layer(name) for name in blocks)
+    for name, module in model.named_modules():
+        is_elsewhere = has_layers and not _layer(name)
+        if name in holders or name.startswith(swapped) or is_elsewhere or PEFT_COPY.search(name):
+            continue
+        if _is_block(name, module):
+            yield name, module
+
+
+def _is_block(name: str, module: nn.Module) -> bool:
+    if matrix_of(module):  # ALBERT calls its first matrix "ffn"
+        return False
+    if BLOCK_NAME.search(type(module).__name__) or BLOCK_NAME.match(name.rpartition(".")[2]):
+        return any(weight.ndim > 1 for weight in module.parameters())
+    matrices = block_matrices(module)
+    if not matrices or isinstance(module, nn.ModuleList) or ATTENTION_NAME.search(name + type(module).__name__):
+        return False
+    widens = (block_width(matrices) or 0) > matrices[0].inputs
+    return _is_named_block(name, module) or (widens and _is_simple(module, matrices))
