@@ -15,7 +15,7 @@ experiments:
       seed: &seeds [1500, 1501, 1502, 1503, 1504, 1505]
       model.activation:
         - {name: swiglu}
-        - {name: bounded_swiglu}                                # DeepSeek-V4 and GLM-5
+        - {name: bounded_swiglu}                                # DeepSeek-V4 and GLM-5.3-Flash
         - {name: bounded_swiglu, limit: 7.0, after_silu: true}  # Step 3.7, in its routed experts
         - {name: situ_glu}
         - {name: sssglu}

@@ -11,7 +11,7 @@ from actbench.activations.registry import register
 
 @register("bounded_swiglu")
 class BoundedSwiGLU(Activation):
-    """The SwiGLU of DeepSeek-V4 and GLM-5: the gate is clamped from above at `limit`, and the value on both sides.
+    """The SwiGLU of DeepSeek-V4 and GLM-5.3-Flash: `limit` clamps the gate from above, and the value on both sides.
 
     Step 3.7 clamps the gate after its SiLU, and only in two late layers: `after_silu` with a `limit` of 7 in routed
     experts, and 16 in shared ones.
