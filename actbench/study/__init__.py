@@ -1,7 +1,8 @@
 """Loads and runs studies. A study file specifies many runs, their follow-ups and a baseline."""
 
-from actbench.study.file import Changes, LoadedStudy, load_study
+from actbench.study.file import LoadedStudy, load_study
 from actbench.study.graph import Graph, open_study, plan_graph
+from actbench.study.reading.changes import Changes
 from actbench.study.run import Outcome, report_study, run_study
 from actbench.study.scheduler import TaskEnded
 from actbench.study.schema import Study

@@ -21,8 +21,14 @@ from actbench.store.index import flat
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, ZeroShotFollowUp
 from actbench.study.problems import study_problems
 from actbench.study.reading.added import Written, add_activation, label_of
-from actbench.study.reading.changes import HOW_TO_ADD, apply_changes, keys_without_effect
-from actbench.study.reading.changes import Changes as Changes
+from actbench.study.reading.changes import (
+    HOW_TO_ADD,
+    Changes,
+    IgnoredKey,
+    apply_changes,
+    ignored_keys,
+    problems_of_ignored,
+)
 from actbench.study.reading.claimed import Problems
 from actbench.study.reading.jobs import Draft, Job
 from actbench.study.schema import Experiment, Study
@@ -56,6 +62,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     problems: list[Problem] = []
     jobs: list[list[Job]] = []  # by experiment
     written: list[Written] = []
+    ignored: list[IgnoredKey] = []
     warnings = [*_dropped_experiments(path), *_skipped_tasks(study)]
     for i, experiment in enumerate(study.experiments):
         jobs.append([])
@@ -75,7 +82,10 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
                 continue
             jobs[-1].append(job)
             written.append(Written(draft, job.recipe))
-        warnings += keys_without_effect(recipe_changes, experiment, i + 1, keys_in_recipes)
+        ignored += ignored_keys(recipe_changes, experiment, i, keys_in_recipes)
+    problems += problems_of_ignored(ignored, recipe_changes, source)
+    for each in () if problems else ignored:
+        warnings.append(f"--set {each.key} leaves experiment {each.experiment + 1} as it is: {each.reason}")
     recipes = [[job.recipe for job in experiment] for experiment in jobs]
     study = _with_names_of_runs(study, {recipe.model.activation_name for recipe in itertools.chain(*recipes)})
     if study.exchange_rate and len({recipe.seed for recipe in itertools.chain(*recipes)}) < ENOUGH_PAIRS:

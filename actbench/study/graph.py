@@ -20,13 +20,14 @@ from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.messages import Once, filtered, log, sent_to
 from actbench.store import Run
-from actbench.study.file import Changes, LoadedStudy, load_study
+from actbench.study.file import LoadedStudy, load_study
 from actbench.study.follow_ups import EvaluateFollowUp, FollowUp, announce, check_data, expected_runs, plan_follow_up
 from actbench.study.grid import Grid
 from actbench.study.labels import follow_up_titles, planned_labels
 from actbench.study.launchers.shared_code import code_key, keys_worth_sharing
 from actbench.study.node import Node, ShorterNode, TunedNode
 from actbench.study.reading.added import warn_of_left_out
+from actbench.study.reading.changes import Changes
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
@@ -72,11 +73,6 @@ class Graph:
     def shorter_runs(self) -> ShorterRuns:
         """The baseline's finished runs on a smaller budget, by the id of the run that each shortens."""
         return {node.shortens.run.id: node.run for node in self.nodes if node.shortens and node.run.manifest}
-
-    @property
-    def trials(self) -> set[str]:
-        """The released name of `tuning_ids`."""
-        return self.tuning_ids
 
     @property
     def folder(self) -> Path:

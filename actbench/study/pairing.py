@@ -14,7 +14,7 @@ from actbench.analysis.labels import activation_label
 from actbench.analysis.verdicts import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.data.corpus.builtin import how_to_restore
-from actbench.errors import BadInput
+from actbench.errors import BadInput, Problem
 from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.store import Run
@@ -56,16 +56,21 @@ def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
     return replace(graph, nodes=tuple(nodes)).extended()
 
 
-def warn_of_other_device(graph: Graph) -> None:
-    """Warns if this machine would train a model's missing runs on another device than its finished ones had."""
-    for model, plans in grouped(_plans(graph), lambda plan: plan.recipe.name).items():
-        runs = {Run(plan.folder): plan for plan in plans if plan.recipe.hardware.device == "auto"}
+def check_device(graph: Graph) -> None:
+    """Raises BadInput if this machine would train a model's missing runs on a device that its finished runs lack."""
+    plans = [plan for plan in _plans(graph) if plan.recipe.hardware.device == "auto"]
+    compared = [plan for plan in plans if plan.folder.name not in graph.tuning_ids]
+    for (model, _), of_model in grouped(compared, lambda plan: (plan.recipe.name, plan.recipe.model.d_model)).items():
+        runs = [Run(plan.folder) for plan in of_model]
         used = {run.info["hardware"]["device"] for run in runs if run.manifest}
-        planned = {plan.hardware.device for run, plan in runs.items() if not run.manifest}
-        if planned and used - planned:
-            there, here = min(used - planned), min(planned)
-            problem = f"{model} has finished runs from {there}, which cannot be paired with new ones from {here}"
-            log.warning(f"{problem} (--set hardware.device={here} trains all of them here)")
+        here = of_model[0].hardware.device
+        if not used or here in used or all(run.manifest or run.diverged for run in runs):
+            continue
+        there = min(used)
+        message = f"{model} has finished runs from {there}, which cannot be paired with new runs on {here}"
+        can_hide_gpu = (there, here) == ("cpu", "cuda")
+        resume = "CUDA_VISIBLE_DEVICES=-1 continues on the CPU" if can_hide_gpu else "continue on that machine"
+        raise BadInput(Problem(message, hint=f"{resume}; --set hardware.device={here} trains all runs again here"))
 
 
 def warn_of_few_seeds(graph: Graph) -> None:

@@ -21,7 +21,7 @@ from actbench.study.early import verdicts_decided_by, verdicts_of_model
 from actbench.study.graph import Graph
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
-from actbench.study.pairing import on_one_text, warn_of_other_device
+from actbench.study.pairing import check_device, on_one_text
 from actbench.study.reading.added import record_added
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.selection import select
@@ -76,7 +76,7 @@ def run_study(
         graph = on_one_text(graph, only)
         part, finished = select(graph, only, seeds), len(graph.finished())
         if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
-            warn_of_other_device(part)
+            check_device(part)
         statements = _statements(graph, finished, record=True)
         record_added(graph.added, graph.folder)
         jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None

@@ -10,7 +10,7 @@ from pydantic import Field
 from actbench.analysis.baselines import Baseline, Baselines
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import PlannedComparison
-from actbench.analysis.statistics import MARGIN
+from actbench.analysis.verdicts import MARGIN
 from actbench.config.approximation import ApproximationSection
 from actbench.config.section import PathText, PositiveFloat, Section, Several
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from actbench.config import Recipe
-from actbench.errors import ActbenchError, Interrupted, Problem, silent
+from actbench.errors import ActbenchError, Interrupted, Problem
 from actbench.evaluation.evaluate import Evaluation, evaluate
 from actbench.messages import NOTICE, copying_warnings, log, muted, only_from
 from actbench.store import Run
@@ -119,7 +119,7 @@ def _pretrain(
         from actbench.training.pretrain import pretrain
 
         planned = replace(planned, hardware=planned.hardware.in_precision_of(partner))
-        pretrain(planned, resume=True, say=silent)  # or each of a study's runs would say that a compiler is missing
+        pretrain(planned, resume=True)
 
 
 def _follow_up(

@@ -22,7 +22,7 @@ from actbench.study.graph import Graph, open_study
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.launchers.pool import idle
 from actbench.study.node import Node
-from actbench.study.pairing import on_one_text, warn_of_other_device
+from actbench.study.pairing import check_device, on_one_text
 from actbench.study.run import STOPPED, Outcome, run_study
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.training.plan import Plan
@@ -156,7 +156,7 @@ def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: On
     study = on_one_text(open_study(file, machine.runs))
     check_finished_runs(study)
     if machine.is_local:
-        warn_of_other_device(study)
+        check_device(study)
     announce_time(trial, study, machine)
     _describe_models(trial, study)
     needed = train_both_lengths(trial, study, machine, partial(_train_nodes, trial, machine, on_progress))

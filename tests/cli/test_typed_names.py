@@ -16,8 +16,7 @@ from actbench.config import load_recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.placement import find_copy
 from actbench.report.spelling import SPELLINGS
-from actbench.study import load_study, open_study
-from actbench.study.file import Changes
+from actbench.study import Changes, load_study, open_study
 from actbench.study.selection import select
 from actbench.trial import run as trials
 from actbench.verdict.summary import summarise
@@ -82,12 +81,12 @@ def test_a_key_without_its_section_is_found(key):
 
 
 def test_a_study_takes_the_spellings_in_all_its_parts(write):
-    loaded = load_study(write(STUDY, "study.yaml"), Changes(("model.activation=raf",)))
+    loaded = load_study(write(STUDY, "study.yaml"))
     (claim,), (pair,) = loaded.study.claims, loaded.study.comparisons
     assert [job.recipe.model.activation.name for job in loaded.jobs[:3]] == ["gelu", "swiglu", "poly_norm"]
     assert loaded.study.baseline == "gelu"
     assert (claim.activation, claim.against) == (pair.activation, pair.against) == ("poly_norm", "swiglu")
-    assert "lists its own values" in loaded.warnings[0]
+    assert "lists its own values" in refusal(load_study, Path("study.yaml"), Changes(("model.activation=raf",)))
     assert ApproximationSection(activations=("PolyReLU(order=2)",)).activations == ("poly_relu(order=2)",)
 
 

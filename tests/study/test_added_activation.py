@@ -106,8 +106,7 @@ def test_finished_runs_are_reused_and_every_command_takes_the_option(study_file,
 
 
 def test_set_and_extends_lead_to_it(study_file, write):
-    (warning,) = load_study(study_file(), Changes((f"model.activation={MINE}",))).warnings
-    assert "has no effect" in warning and "--add" in warning
+    assert "--add" in refusal(load_study, study_file(), Changes((f"model.activation={MINE}",)))
     write("extends: study.yaml\nexperiments: [{recipe: bert.yaml, axes: {model.activation: [relu]}}]", "more.yaml")
     stderr = command("study", "plan", write("extends: more.yaml"), check=2).stderr
     assert "more.yaml:2: these experiments replace all those of study.yaml (--add" in stderr

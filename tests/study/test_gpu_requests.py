@@ -11,6 +11,7 @@ from actbench.messages import copying_warnings
 from actbench.study.launchers import open_launcher
 from actbench.study.launchers.gpus import gpus_in_sbatch
 from actbench.study.tasks import Task
+from support.faults import refusal
 
 
 def pretraining(recipe, *keys):
@@ -52,10 +53,11 @@ def test_a_follow_up_needs_a_gpu_unless_its_parent_asks_for_the_cpu(slurm, monke
     assert len(warnings_of(slurm(gpus_per_node=gpus), Task("glue", ("child",), parent="parent"))) == n_warnings
 
 
-def test_too_few_gpus_and_idle_ones_are_named(slurm):
+def test_too_few_gpus_are_refused_and_idle_ones_are_named(slurm):
     dense, mixture = pretraining("polycom/dense-paper"), pretraining("polycom/moe-paper-fsdp")
-    (too_few,) = warnings_of(slurm(gres="gpu"), mixture)
-    assert too_few == "each job asks for 1 GPU, but polycom-moe trains on 8 (use --launcher-set gpus_per_node=8)"
+    too_few = slurm(gres="gpu")
+    assert "--only polycom-moe --launcher-set gpus_per_node=8" in refusal(too_few.submit, [dense, mixture])
+    assert not too_few.active
     (idle,) = warnings_of(slurm(gpus_per_node="8"), mixture, dense)
     assert "--only polycom-1b --launcher-set gpus_per_node=1" in idle
 

@@ -132,8 +132,8 @@ def test_impossible_fits_are_refused(problems):
 def test_set_and_data_change_recipes_and_follow_ups(study_file):
     glue = {**GLUE, "settings": {"epochs": 2}, "grid": {"lr": [1e-4, 1e-3], "weight_decay": [0, 0.1]}}
     path = study_file(experiments=[experiment(follow_ups=[glue, SQUAD])])
-    job = load_study(path, Changes(("budget.steps=3", "seed=9", "glue.lr=3e-4"), {"glue": "."})).jobs[0]
-    assert (job.recipe.budget.steps, job.recipe.seed) == (3, 0), "the study's axes win"
+    job = load_study(path, Changes(("budget.steps=3", "glue.lr=3e-4"), {"glue": "."})).jobs[0]
+    assert job.recipe.budget.steps == 3
     glue, squad = job.follow_ups
     assert (glue.data, glue.settings.epochs, glue.settings.lr, glue.grid.axes) == (".", 2, 3e-4, ("weight_decay",))
     assert squad == load_study(path).jobs[0].follow_ups[1]
@@ -164,24 +164,31 @@ def test_bad_options_are_quoted_as_they_were_typed(study_file):
 
 @pytest.mark.slow
 def test_warnings_are_given_once(study_file, corpus_file, write):
-    """Of a key that the study sets again, and of a text that all its runs read twice."""
+    """Of a text that all its runs read twice."""
     twice = f"corpus.files=[{corpus_file}, {write(corpus_file.read_text(), 'copy.jsonl')}]"
-    changes = ("--set", twice, "--set", "model={dropout: 0.2, activation: {name: relu}}")
-    text = command("study", "plan", study_file(), *changes).stderr
-    assert text.count("hold the same text") == text.count("has no effect") == 1
-    assert "--set model.activation.name has no effect in experiment 1" in text
+    assert command("study", "plan", study_file(), "--set", twice).stderr.count("hold the same text") == 1
 
 
-def test_an_option_that_a_later_axis_drops_is_warned_of(tiny_recipe, write):
+def test_set_must_reach_an_experiment(tiny_recipe, study_file):
+    tiny_recipe()
+    change, short = Changes(("budget.steps=7",)), experiment(activations=["gelu"])
+    short["axes"] |= {"name": ["short"], "budget.steps": [2]}
+    assert "--set budget.steps=7" in refusal(load_study, study_file(experiments=[short]), change)
+    loaded = load_study(study_file(experiments=[short, experiment(activations=["gelu"])]), change)
+    assert [job.recipe.budget.steps for job in loaded.jobs] == [2, 7] and len(loaded.warnings) == 1
+
+
+def test_an_option_that_a_later_axis_drops_is_refused(tiny_recipe, write):
+    def study(*axes):
+        experiments = f"[{{recipe: bert.yaml, axes: {{{', '.join(axes)}}}}}]"
+        return write(f"{{name: s, title: t, baseline: raf, experiments: {experiments}}}")
+
     tiny_recipe(model={"activation": {"name": "gelu"}})
     degrees, name = "model.activation.degrees: [[3, 2]]", "model.activation.name: [raf]"
-    for axes, keys, expected in (
-        (f"{degrees}, {name}", (), 1),
-        (f"{name}, {degrees}", (), 0),
-        (name, ("model.activation.x=1",), 1),
-    ):
-        path = write(f"{{name: s, title: t, baseline: raf, experiments: [{{recipe: bert.yaml, axes: {{{axes}}}}}]}}")
-        assert sum("a later axis replaces" in text for text in load_study(path, Changes(keys)).warnings) == expected
+    assert "r.yaml:1: model.activation.degrees" in refusal(load_study, study(degrees, name))
+    assert "--set model.activation.x=1" in refusal(load_study, study(name), Changes(("model.activation.x=1",)))
+    (job,) = load_study(study(name, degrees)).jobs
+    assert list(job.recipe.model.activation.options["degrees"]) == [3, 2]
 
 
 def test_a_study_that_extends_another_has_that_ones_recipes(study_file, write, tmp_path):

@@ -19,7 +19,7 @@ from actbench.messages import sent_to
 from actbench.report.page import write_report
 from actbench.store import Run, claim
 from actbench.study import load_study, open_study, run_study
-from actbench.study.pairing import warn_of_other_device
+from actbench.study.pairing import check_device
 from actbench.study.tasks import perform
 from actbench.training.runtime.hardware import Hardware
 from actbench.trial import timing
@@ -191,10 +191,7 @@ def test_runs_from_two_devices_are_not_paired(tiny_recipe, monkeypatch):
         patch.setattr(Hardware, "facts", lambda self: {**facts(self), "device": "mps"})
         try_activations("gelu(approximate='tanh')", **options)
     _, file = plan_trial(Trial(("raf",), recipe=recipe, seeds=2), Machine(Path("runs"), None))
-    messages = []
-    with sent_to(messages.append):
-        warn_of_other_device(open_study(file, Path("runs")))
-    assert "mps, which cannot be paired" in messages[-1]
+    assert "--set hardware.device=cpu" in refusal(check_device, open_study(file, Path("runs")))
     summary = try_activations("raf", **options)
     assert "difference" not in summary.results[1].facts() and "differ in hardware.device" in summary.advice[0]
 

@@ -1,4 +1,4 @@
-"""How many GPUs a cluster's jobs ask for, and a warning if their runs use another number.
+"""How many GPUs a cluster's jobs ask for, and what happens if their runs use another number.
 
 A cluster gives a job only the GPUs that it asks for. Without one, `hardware.device: auto` silently takes the CPU.
 """
@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from actbench.errors import BadInput, Problem
 from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.store import Run
@@ -28,27 +29,27 @@ class GpuRequest:
     has_warned: bool = False
 
     def check(self, tasks: Sequence[Task], runs: Path) -> None:
-        """Warns, once, if the tasks would use more GPUs or fewer."""
-        if self.has_warned:
-            return
-        warning = self._mismatch([task for task in tasks if _device(task, runs) != "cpu"])
-        if warning:
-            log.warning(warning)
-            self.has_warned = True
-
-    def _mismatch(self, tasks: Sequence[Task]) -> str | None:
+        """Raises BadInput if a job's GPUs are too few for its run. Warns, once, of jobs with none or with idle GPUs."""
+        tasks = [task for task in tasks if _device(task, runs) != "cpu"]
         # Follow-ups use one GPU, but share their options with the pre-trainings. So only those decide the number.
         devices = {task.recipe.name: task.recipe.hardware.devices for task in tasks if task.recipe}
         if tasks and not self.count:
             hint = f"--launcher-set {self.option}={max(devices.values(), default=1)}"
-            return f"the jobs ask for no GPU, so expect them to run on CPUs (add {hint})"
-        for name, used in devices.items():
-            if used != self.count:
-                hint = f"--launcher-set {self.option}={used}"
-                if len(set(devices.values())) > 1:
-                    hint = f"--only {name} {hint}"
-                return f"each job asks for {plural(self.count, 'GPU')}, but {name} trains on {used} (use {hint})"
-        return None
+            self._warn_once(f"the jobs ask for no GPU, so expect them to run on CPUs (add {hint})")
+            return
+        for name in sorted(devices, key=devices.__getitem__, reverse=True):
+            message = f"each job asks for {plural(self.count, 'GPU')}, but {name} trains on {devices[name]}"
+            only = f"--only {name} " if len(set(devices.values())) > 1 else ""
+            hint = f"use {only}--launcher-set {self.option}={devices[name]}"
+            if devices[name] > self.count:
+                raise BadInput(Problem(message, hint=hint))
+            if devices[name] < self.count:
+                self._warn_once(f"{message} ({hint})")
+
+    def _warn_once(self, warning: str) -> None:
+        if not self.has_warned:
+            log.warning(warning)
+        self.has_warned = True
 
 
 def _device(task: Task, runs: Path) -> str:

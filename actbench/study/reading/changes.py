@@ -1,9 +1,10 @@
 """What the command line changes in a study: `--set` and `--data`. added.py has `--add`."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from actbench.config import FinetuneSettings, Recipe
 from actbench.config.reading.activation_names import ACTIVATION, with_name_as_key
@@ -49,8 +50,18 @@ def apply_changes(changes: Changes, study: Source) -> Source:
     return overrides
 
 
-def keys_without_effect(changes: Source, experiment: Experiment, number: int, in_recipes: set[str]) -> Iterator[str]:
-    """Yields a warning for each key that the experiment sets again or does not use, or that its recipes lose."""
+class IgnoredKey(NamedTuple):
+    """A key of --set or of an axis that does not reach an experiment's runs."""
+
+    key: str
+    experiment: int  # its index
+    reason: str
+    hint: str = ""
+    is_lost: bool = False  # by accident; otherwise the experiment has its own value
+
+
+def ignored_keys(changes: Source, experiment: Experiment, index: int, in_recipes: set[str]) -> Iterator[IgnoredKey]:
+    """Yields each key that the experiment sets again or does not use, or that its recipes lose."""
     listed = experiment.axes | experiment.grid
     varied: set[str] = set()  # an axis of whole sections varies the keys within them
     for name, values in listed.items():
@@ -59,15 +70,26 @@ def keys_without_effect(changes: Source, experiment: Experiment, number: int, in
             varied.update(key for key, _ in flat(change.data))
     given = [key for key, _ in flat(changes.data)]
     for key in dict.fromkeys([*listed, *given]):
-        name = f"--set {key}" if key in given else key
         if key in given and any(f"{other}.".startswith(f"{key}.") for other in varied):
-            hint = f" ({HOW_TO_ADD})" if key == f"{ACTIVATION}.name" else ""
-            yield f"{name} has no effect in experiment {number}, which lists its own values of it{hint}"
+            hint = HOW_TO_ADD if key == f"{ACTIVATION}.name" else "change its axis in the file"
+            yield IgnoredKey(key, index, "it lists its own values", hint)
         elif key in given and key.startswith(OF_TRAINING) and experiment.recipe.startswith(PREFIX):
-            yield f"{name} has no effect in experiment {number}: a published model is not pre-trained here"
+            yield IgnoredKey(key, index, "a published model is not pre-trained here", "leave it out")
         elif key not in in_recipes:
-            why = "a later axis replaces its section (list it as an axis after that one)"
-            yield f"{name} has no effect in experiment {number}: {why}"
+            hint = "list it as an axis after that one"
+            yield IgnoredKey(key, index, "a later axis replaces its section", hint, is_lost=True)
+
+
+def problems_of_ignored(ignored: Sequence[IgnoredKey], changes: Source, study: Source) -> Iterator[Problem]:
+    """Yields a problem for each key that an axis drops, and for each key of --set that no experiment takes."""
+    n_experiments = len(study.data["experiments"])
+    counts = Counter(each.key for each in ignored)
+    given = {key for key, _ in flat(changes.data)}
+    for each in ignored:
+        if each.is_lost or counts[each.key] == n_experiments:
+            place = changes.place(each.key) if each.key in given else study.place(f"experiments.{each.experiment}.axes")
+            message = f"has no effect in experiment {each.experiment + 1}: {each.reason}"
+            yield Problem(message, place, each.key, each.hint)
 
 
 def _move_to_follow_ups(overrides: Source, study: Source) -> None:
