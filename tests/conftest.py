@@ -65,11 +65,6 @@ def _use_cache(cache_folder):
     os.environ["ACTBENCH_CACHE"] = str(cache_folder)
 
 
-@pytest.fixture
-def fork_server():
-    """Does nothing."""
-
-
 @pytest.fixture(scope="session")
 def corpus_file(tmp_path_factory):
     """A few hundred short documents of varied made-up prose, one a line."""

@@ -31,7 +31,7 @@ from actbench.study.reading.changes import Changes
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
-from actbench.training.compat import candidate_names, folder_of, run_folder
+from actbench.training.compat import candidate_names, folder_of, listing_once, run_folder
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
 
@@ -107,6 +107,7 @@ class Graph:
         """Whether a local launcher compiles this recipe's run together with others, if it has a compiler."""
         return bool(self.shared_code) and code_key(recipe) in self.shared_code
 
+    @listing_once()
     def extended(self) -> "Graph":
         """The study with the rates that its finished tuning runs ask for, and with tuning runs of those rates.
 
@@ -218,7 +219,7 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say | None = None) -> Graph
     Shared data is prepared once. If the hub is unreachable, no further requests are made. `say` gets the messages
     instead of stderr.
     """
-    with sent_to(say), filtered(Once()):
+    with sent_to(say), filtered(Once()), listing_once():
         return _plan_graph(loaded, runs)
 
 

@@ -23,6 +23,7 @@ from actbench.study.graph import Graph
 from actbench.study.node import Node, TunedNode
 from actbench.study.selection import select
 from actbench.study.tasks import Task
+from actbench.training.compat import listing_once
 from actbench.training.plan import Plan
 
 
@@ -44,6 +45,7 @@ def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
     return _requiring(graph, frozenset(required)) if required else graph
 
 
+@listing_once()
 def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
     graph = replace(graph, required_texts=graph.required_texts | texts)
     moved = {plan.folder: graph.replanned(plan, plan.recipe) for node in graph.nodes for plan in node.plans}

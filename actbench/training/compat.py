@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -204,7 +204,28 @@ def sibling_runs(folder: Path) -> list[str]:
 
 def runs_with_prefix(runs: Path, prefix: str) -> list[str]:
     """Returns the names of the folders in `runs` that consist of this prefix and a hash."""
-    return [name for name in subfolders(runs) if _prefix(name) == prefix]
+    return _listing(runs).get(prefix, [])
+
+
+def _names_by_prefix(runs: Path) -> dict[str, list[str]]:
+    names: dict[str, list[str]] = {}
+    for name in subfolders(runs):
+        names.setdefault(_prefix(name), []).append(name)
+    return names
+
+
+_listing: Callable[[Path], dict[str, list[str]]] = _names_by_prefix
+
+
+@contextmanager
+def listing_once() -> Iterator[None]:
+    """Lists each runs folder only once within the block. Planning a study would otherwise list it for every run."""
+    global _listing
+    outer, _listing = _listing, cache(_listing)
+    try:
+        yield
+    finally:
+        _listing = outer
 
 
 def _prefix(name: str) -> str:

@@ -9,6 +9,7 @@ import torch
 
 from actbench.config import load_recipe
 from actbench.evaluation.zero_shot.accuracy import find_tasks
+from actbench.messages import sent_to
 from actbench.study import Changes, load_study, plan_graph
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
@@ -102,7 +103,8 @@ def test_polycoms_models_are_scored_on_the_tasks_of_their_tables():
 def test_polycoms_study_is_planned_without_the_harness(short_text, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "lm_eval", None)
     messages = []
-    graph = plan_graph(load_study(Path("polycom-paper"), Changes(short_text)), tmp_path / "runs", messages.append)
+    with sent_to(messages.append):
+        graph = plan_graph(load_study(Path("polycom-paper"), Changes(short_text)), tmp_path / "runs")
     assert len(graph.nodes) == 22 and not any(follow_up.task_names for follow_up in graph.titles)
     assert "zero-shot tasks are left out" in " ".join(messages)
 

@@ -18,6 +18,7 @@ from actbench.study.launchers.local import LocalLauncher
 from actbench.study.scheduler import _summary
 from actbench.study.selection import select
 from actbench.study.tasks import TaskResult
+from actbench.training import compat
 from actbench.training.runtime import hardware
 from support import fake_runs
 from support.commands import command
@@ -330,3 +331,10 @@ def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actben
     for words in ("length is 32, not 512", "examples are cut"):
         assert sum(words in line for line in warnings) == 1
     assert "epoch  1 of 1" in "".join(file.read_text() for file in (tmp_path / "runs/small/logs").iterdir())
+
+
+def test_planning_lists_the_runs_folder_once(study):
+    path = study(experiment("gpt.yaml", seeds=range(5)))
+    with mock.patch.object(compat, "subfolders", wraps=compat.subfolders) as listings:
+        assert len(planned(path).nodes) == 10
+    assert listings.call_count == 1

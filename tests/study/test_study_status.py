@@ -48,7 +48,9 @@ def test_a_plan_goes_by_what_like_runs_took_on_this_machine(path):
     assert done["seconds"] == done["disk_bytes"] == tuned["seconds"] == 0 and evaluated["basis"] == "unknown"
     assert to_train["basis"] == to_tune["basis"] == "measured with another activation"
     assert to_train["seconds"] == pytest.approx(node.run.summary["seconds"])
-    assert estimate(open_study(path, study.runs, print, Changes(("glue.tune=head",))))["parts"][1]["basis"] == "unknown"
+    assert (
+        estimate(open_study(path, study.runs, changes=Changes(("glue.tune=head",))))["parts"][1]["basis"] == "unknown"
+    )
     info = node.run.info
     info["environment"]["processor"] = "another"
     write_json(node.run.folder / "run.json", info)

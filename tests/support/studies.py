@@ -3,6 +3,7 @@
 import shutil
 from pathlib import Path
 
+from actbench.messages import sent_to
 from actbench.study import open_study, run_study
 from actbench.study.tasks import TaskResult, perform
 
@@ -66,4 +67,6 @@ def planned(path):
 def carry_out(path, launcher=None, messages=None, **options):
     """Runs the study of the file in a folder `runs` beside it."""
     launcher = launcher or Here(path.parent / "runs")
-    return run_study(planned(path), launcher, (messages if messages is not None else []).append, **options)
+    graph = planned(path)
+    with sent_to((messages if messages is not None else []).append):
+        return run_study(graph, launcher, **options)

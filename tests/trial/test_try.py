@@ -15,7 +15,6 @@ from actbench import try_activations
 from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
-from actbench.messages import sent_to
 from actbench.report.page import write_report
 from actbench.store import Run, claim
 from actbench.study import load_study, open_study, run_study
@@ -145,7 +144,7 @@ def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
 def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_size(tiny_recipe):
     recipe = tiny_recipe("gpt", budget={"steps": 1}, model={"ffn_width": "fixed"})
     request = Trial(("swiglu",), ("silu",), recipe=recipe, seeds=2)
-    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"), print)
+    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
     for node in graph.nodes:
         perform(*graph.next_tasks(node, retry=False), graph.runs)
     silu, swiglu = trial_results(request, graph)
@@ -158,7 +157,7 @@ def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_siz
 @pytest.mark.slow
 def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe):
     request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
-    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"), print)
+    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
     for node in graph.nodes:
         if node.activation == "gelu" or node.plan.recipe.model.activation.matched_scale:
             perform(*graph.next_tasks(node, retry=False), graph.runs)
@@ -199,7 +198,7 @@ def test_runs_from_two_devices_are_not_paired(tiny_recipe, monkeypatch):
 @pytest.mark.slow
 def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):
     request = Trial(("gelu(approximate='tanh')",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
-    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"), print)
+    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
     for node in graph.nodes:
         if node.plan.recipe.model.activation.options:
             perform(*graph.next_tasks(node, retry=False), graph.runs)

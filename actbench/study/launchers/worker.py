@@ -30,7 +30,7 @@ def main(connection: Connection, threads: int, builds_headers: bool) -> None:
     with suppress(EOFError, ConnectionError):
         while True:
             item: WorkItem = connection.recv()
-            keep_compiled_code()
+            keep_compiled_code(item.keeps_code)
             if not item.keeps_code:
                 torch.compiler.reset()
                 torch.compiler.config.recompile_limit = recompile_limit
