@@ -1,4 +1,4 @@
-"""`actbench finetune`: fine-tune a pre-trained BERT."""
+"""`actbench finetune`: fine-tune a pre-trained BERT or GPT."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from actbench.training.finetuning.plan import FinetunePlan
     from actbench.training.hf.import_model import ImportPlan
 
-app = typer.Typer(no_args_is_help=True, help="Fine-tune a pre-trained BERT.")
+app = typer.Typer(no_args_is_help=True, help="Fine-tune a pre-trained BERT or GPT.")
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,7 @@ class FinetuneOptions:
             "--from",
             metavar="RUN|hf:MODEL",
             help="The pre-trained run: a folder, name, or name prefix. "
-            "Or hf: and the folder or hub ID of a BERT, RoBERTa or DistilBERT.",
+            "Or hf: and the folder or hub ID of a BERT, RoBERTa, DistilBERT, GPT-2, Llama or Mistral.",
         ),
     ]
     activation: Annotated[
@@ -84,9 +84,9 @@ class FinetuneOptions:
 
     def __post_init__(self) -> None:
         """Refuses a wrong kind of run before a command has imported torch."""
-        from actbench.evaluation.kinds import check_encoder
+        from actbench.evaluation.kinds import check_pretrained
 
-        check_start(self.from_run, self.runs, check_encoder)
+        check_start(self.from_run, self.runs, check_pretrained)
 
 
 @app.command()
@@ -173,7 +173,7 @@ def squad(
         str, typer.Option(help="A folder with train-v1.1.json and dev-v1.1.json (or v2.0), or 'hub' to download.")
     ] = "hub",
 ) -> None:
-    """Fine-tune on SQuAD and score exact match and F1 on its development set.
+    """Fine-tune a BERT on SQuAD and score exact match and F1 on its development set.
 
     Example: actbench finetune squad --from bert-nano-local-raf-s0 --data SQUAD --train-size 100 --seeds 0-4
     """
@@ -185,9 +185,11 @@ def squad(
 
 
 def _task_names(text: str, known: list[str], groups: Mapping[str, Sequence[str]]) -> list[str]:
-    """Returns the tasks that --tasks names, with groups expanded."""
-    names = [name.strip() for name in text.split(",")]
+    """Returns the tasks that --tasks names, with groups expanded. GLUE's spellings, such as SST-2, count too."""
+    from actbench.activations.spelling import spelt_as
+
     valid = [*known, *groups]
+    names = [spelt_as(name.strip(), valid) for name in text.split(",")]
     if unknown := [name for name in names if name not in valid]:
         raise BadInput([Problem(f"unknown task '{name}'", "--tasks", hint=nearest(name, valid)) for name in unknown])
     return list(dict.fromkeys(task for name in names for task in groups.get(name, [name])))
@@ -299,7 +301,6 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, opti
 
 def _parent(options: FinetuneOptions) -> Run | ImportPlan:
     """The run to fine-tune, or the plan to import a pretrained checkpoint."""
-    from actbench.config.schema import BertSection
     from actbench.training.hf.import_model import PREFIX, plan_checkpoint
     from actbench.training.warm_start import find_parent
 
@@ -308,10 +309,7 @@ def _parent(options: FinetuneOptions) -> Run | ImportPlan:
         if activation is not None and not activation.lstrip().startswith("{"):
             activation = json.dumps({"name": activation.strip()}, ensure_ascii=False)
         changes = [] if activation is None else [f"model.activation={activation}"]
-        plan = plan_checkpoint(options.from_run, changes, options.runs)
-        if not isinstance(plan.recipe.model, BertSection):
-            raise BadInput(Problem("is not a BERT", options.from_run, hint="fine-tuning starts from one"))
-        return plan
+        return plan_checkpoint(options.from_run, changes, options.runs)
     if activation is not None:
         hint = f"--from {PREFIX}MODEL allows a swap; a run keeps the activation it was trained with"
         raise BadInput(Problem("only a pretrained checkpoint can change its activation", "--activation", hint=hint))

@@ -16,7 +16,7 @@ OVERVIEW = {
     },
     "Train one model": {
         "pretrain": "Pre-train a BERT or a GPT from a recipe.",
-        "finetune": "Fine-tune a BERT on GLUE, SQuAD or your own table.",
+        "finetune": "Fine-tune a model on GLUE, SQuAD or your own table.",
         "recipe": "List, show and check recipes.",
         "data": "Tokenise texts ahead of training, and manage the cache.",
     },

@@ -1,4 +1,4 @@
-"""Fine-tuning of a pre-trained BERT: the settings, the modes (which parameters train), and grids of settings."""
+"""Fine-tuning of a pre-trained model: the settings, the modes (which parameters train), and grids of settings."""
 
 import itertools
 import re
@@ -60,7 +60,7 @@ def _known_mode(mode: str) -> str:
 
 
 class FinetuneSettings(Section):
-    """Settings to fine-tune a BERT on one task. Epochs, batch, `lr` and patience follow RAFT's low-data setup."""
+    """Settings to fine-tune a model on one task. Epochs, batch, `lr` and patience follow RAFT's low-data setup."""
 
     train_size: Positive | None = None
     """training examples; null: all"""

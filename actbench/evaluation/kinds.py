@@ -33,13 +33,6 @@ def check_decoder(run: Run) -> Run:
     return run
 
 
-def check_encoder(run: Run) -> None:
-    """Raises BadInput unless the run is a finished pre-training run of a BERT."""
-    check_pretrained(run)
-    if run.info["recipe"]["model"]["family"] != "bert":
-        raise BadInput(Problem(f"{run.id} is not a pre-trained BERT", hint="fine-tuning starts from one"))
-
-
 def check_keeps_weights(run: Run) -> None:
     """Raises BadInput unless the run is a finished fine-tuning that keeps its weights."""
     if run.kind != "finetune":

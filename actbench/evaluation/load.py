@@ -13,7 +13,7 @@ from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.placement import placement, short_name, with_copied_files
 from actbench.config.reading.resolve import read_recorded_settings
 from actbench.data.tasks.base import Task
-from actbench.data.tasks.encoding import encoder_tokenizer
+from actbench.data.tasks.encoding import decoder_tokenizer, encoder_tokenizer
 from actbench.data.tokens.special_tokens import record
 from actbench.data.tokens.tokenizer import encoder_specials, special_tokens
 from actbench.data.tokens.tokenizer import load as load_tokenizer
@@ -23,7 +23,7 @@ from actbench.messages import log
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton
 from actbench.nn.corrected import as_trained
-from actbench.nn.gpt import Gpt
+from actbench.nn.gpt import Gpt, GptClassifier
 from actbench.nn.heads import Classifier, Spans
 from actbench.nn.init import initialize_head
 from actbench.store import Run
@@ -49,6 +49,10 @@ def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
     if run.recipe.model.family == "bert":
         tokenizer, _ = encoder_tokenizer(run.file(TOKENIZER))
         specials = dict(zip(("pad", "unk", "cls", "sep", "mask"), encoder_specials(tokenizer), strict=True))
+    elif run.kind == "finetune":
+        start, end, padding, _ = special_tokens(load_tokenizer(run.file(TOKENIZER)))
+        tokenizer = decoder_tokenizer(run.file(TOKENIZER))
+        specials = {name: token for name, token in (("bos", start), ("eos", end), ("pad", padding or end)) if token}
     else:
         tokenizer = load_tokenizer(run.file(TOKENIZER))
         start, end, padding, _ = special_tokens(tokenizer)
@@ -137,15 +141,20 @@ def load_on_device(run: Run) -> Bert | Gpt | Finetuned:
 
 
 def with_head(encoder: Bert | Gpt, recipe: Recipe, task: Task, seed: int) -> Finetuned:
-    """Returns the recipe's BERT with a new head for the task, initialised from the seed."""
+    """Returns the recipe's pre-trained model with a new head: a BERT's is drawn by the seed, a GPT's is zero."""
     section = recipe.model
-    assert isinstance(encoder, Bert) and section.family == "bert"
+    if isinstance(encoder, Gpt):
+        classifier = Classifier(section.d_model, task.n_classes, dropout=0.0, bias=False)
+        # A few of a GPT's features are huge, and random weights turn them into noise that takes long to unlearn.
+        nn.init.zeros_(classifier.dense.weight)
+        return GptClassifier(encoder, classifier)
     if task.kind == "spans":
-        head: Spans | Classifier = Spans(section.d_model)
-    else:
-        head = Classifier(section.d_model, task.n_classes, section.dropout)
-    initialize_head(head, section, seed)
-    return BertSpans(encoder, head) if isinstance(head, Spans) else BertClassifier(encoder, head)
+        spans = Spans(section.d_model)
+        initialize_head(spans, section, seed)
+        return BertSpans(encoder, spans)
+    classifier = Classifier(section.d_model, task.n_classes, section.dropout)
+    initialize_head(classifier, section, seed)
+    return BertClassifier(encoder, classifier)
 
 
 def check_reads_text(run: Run) -> None:

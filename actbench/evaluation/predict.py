@@ -59,7 +59,7 @@ def encode_examples(
         cut = _windows_of if cached else windows_of
         return cut(tokenizer, tuple(examples), length, settings.max_query_length, settings.doc_stride)
     to_inputs = _encode if cached else encode
-    return to_inputs(tokenizer, tuple(examples), length)
+    return to_inputs(tokenizer, tuple(examples), length, run.recipe.model.family)
 
 
 @torch.no_grad()

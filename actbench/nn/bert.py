@@ -11,6 +11,7 @@ from actbench.config.schema import BertSection
 from actbench.nn.attention import WIDTH, Padding, Rotary, seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
+from actbench.nn.gpt import GptClassifier
 from actbench.nn.heads import Classifier, MaskedLanguageModelHead, Pooler, Spans
 from actbench.nn.width import widths
 
@@ -133,4 +134,4 @@ class BertSpans(nn.Module):
         return logits if attention is None else logits.masked_fill(~attention[..., None], float("-inf"))
 
 
-Finetuned = BertClassifier | BertSpans
+Finetuned = BertClassifier | BertSpans | GptClassifier

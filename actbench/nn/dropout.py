@@ -24,6 +24,7 @@ class Dropout(nn.Module):
         super().__init__()
         self.p = p
         self.is_sliced = False  # whether it gets one of several equal slices of a batch; indices refer to the whole
+        self.offset: Tensor | None = None  # in a slice of unequal ones: the index of its first element
         self.seed = 0  # of a kernel that draws the mask itself
         self.register_buffer("key", torch.zeros((), dtype=torch.int32), persistent=False)
         # Which slice. An int would be a constant of compiled code, which would be compiled anew for each slice.
@@ -33,6 +34,11 @@ class Dropout(nn.Module):
     def active(self) -> bool:
         """Whether a call now would drop anything."""
         return self.training and self.p > 0
+
+    def skip(self, n_elements: int) -> None:
+        """Makes the next input continue the mask of a batch after its first `n_elements`. Call it after `set_keys`."""
+        self.is_sliced = False
+        self.offset = self.key.new_tensor(_int32(n_elements))
 
     def forward(self, x: Tensor, first: Tensor | None = None) -> Tensor:
         """(...) -> (...). Elements are indexed consecutively, or from `first` (R,) in each row of the last axis."""
@@ -44,6 +50,8 @@ class Dropout(nn.Module):
                 number = number + self.rank * _int32(x.numel())
         else:
             number = first[:, None] + torch.arange(x.shape[-1], dtype=torch.int32, device=x.device)
+        if self.offset is not None:
+            number = number + self.offset
         is_kept = _hash(number ^ self.key) >= int(self.p * 2**32) - 2**31
         return torch.where(is_kept.view(x.shape), x * (1 / (1 - self.p)), 0)
 

@@ -2,7 +2,7 @@
 
 LLaMA's may be a mixture of experts, as OLMoE. The third layout is in hybrid.py.
 
-Shapes: B batch, T time, M scored positions, D model width, V vocabulary.
+Shapes: B batch, T time, M scored positions, D model width, V vocabulary, K classes.
 """
 
 import torch
@@ -10,10 +10,10 @@ from torch import Tensor, nn
 
 from actbench.config.placement import placement
 from actbench.config.schema import GptSection
-from actbench.nn.attention import Rotary, pick, seed_fused_dropout
+from actbench.nn.attention import WIDTH, Padding, Rotary, pick, seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
-from actbench.nn.heads import LanguageModelHead
+from actbench.nn.heads import Classifier, LanguageModelHead
 from actbench.nn.hybrid import hybrid_layers
 from actbench.nn.width import widths
 
@@ -26,12 +26,15 @@ class Gpt(nn.Module):
         D = config.d_model
         self.recompute = False  # activation checkpointing: recompute each block in the backward pass to save memory
         self.tokens = nn.Embedding(vocab_size, D)
+        self.length = length  # the maximum
         self.positions = None if config.rotary else nn.Embedding(length, D)
         self.dropout = Dropout(config.dropout)
-        if config.layout == "hybrid":
+        self.is_hybrid = config.layout == "hybrid"
+        if self.is_hybrid:
             self.layers = hybrid_layers(config)
         else:
-            rotary = Rotary(D // config.n_heads, length, config.rope_theta) if config.rotary else None
+            padded_length = length + -length % WIDTH  # Padding rounds a batch's length up
+            rotary = Rotary(D // config.n_heads, padded_length, config.rope_theta) if config.rotary else None
             specs = placement(config)
             width = widths(config)
             self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs)
@@ -55,6 +58,23 @@ class Gpt(nn.Module):
             x = run(layer, x, None, None, documents, recompute=self.recompute)
         return self.final_norm(x)
 
+    def last_hidden_state(self, tokens: Tensor, attention_mask: Tensor) -> Tensor:
+        """Token ids (B, T) and the mask (B, T) of real tokens, which come first -> the last one's state (B, D).
+
+        Layers that work token by token skip the padding. In batches of SST-2, that is more than half of the tokens.
+        """
+        padding = Padding(attention_mask, self.length)
+        positions = None if self.positions is None else self.positions(padding.positions)
+        x = self.embedded(self.tokens(tokens[padding.sequences, padding.positions]), positions)
+        for layer in self.layers:
+            seed_fused_dropout(layer, x.device)
+            if self.is_hybrid:  # its convolution needs whole sequences
+                x = padding.remove(run(layer, padding.restore(x), recompute=self.recompute))
+            else:
+                x = run(layer, x, padding, recompute=self.recompute)
+        last_rows = padding.starts + attention_mask.sum(1) - 1
+        return self.final_norm(x[last_rows])
+
     def embedded(self, tokens: Tensor, positions: Tensor | None) -> Tensor:
         """Embeddings (B, T, D), and (T, D) of positions if there are any -> the first block's input (B, T, D)."""
         return self.dropout(tokens if positions is None else tokens + positions)
@@ -77,3 +97,22 @@ class Gpt(nn.Module):
         if targets is None:
             return self.head.logits(hidden)
         return self.head(hidden.flatten(0, 1), targets.flatten())
+
+
+class GptClassifier(nn.Module):
+    """A pre-trained GPT with a new classifier on its last real token, as transformers' `ForSequenceClassification`."""
+
+    def __init__(self, encoder: Gpt, classifier: Classifier):
+        super().__init__()
+        self.encoder = encoder  # every fine-tuned model has its pre-trained part under this name
+        self.classifier = classifier
+
+    def forward(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
+        """Token ids and the mask of real tokens, each (B, T) and padded on either side -> outputs (B, K).
+
+        `segments` is ignored: a GPT has no token types.
+        """
+        attention_mask = torch.ones_like(tokens, dtype=torch.bool) if attention is None else attention.bool()
+        real_first = attention_mask.int().argsort(dim=1, descending=True, stable=True)
+        hidden = self.encoder.last_hidden_state(tokens.gather(1, real_first), attention_mask.gather(1, real_first))
+        return self.classifier(hidden)

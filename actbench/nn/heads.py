@@ -64,12 +64,12 @@ class Pooler(nn.Module):
 
 
 class Classifier(nn.Module):
-    """Dropout and a linear layer over the pooled state, as in BERT's fine-tuning."""
+    """Dropout and a linear layer over the state that stands for a text. A GPT's has neither dropout nor a bias."""
 
-    def __init__(self, d_model: int, n_outputs: int, dropout: float):
+    def __init__(self, d_model: int, n_outputs: int, dropout: float, *, bias: bool = True):
         super().__init__()
         self.dropout = Dropout(dropout)
-        self.dense = nn.Linear(d_model, n_outputs)
+        self.dense = nn.Linear(d_model, n_outputs, bias=bias)
 
     def forward(self, pooled: Tensor) -> Tensor:
         """(B, D) -> (B, K)."""

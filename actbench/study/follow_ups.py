@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import Discriminator, Field, Tag, model_validator
 
+from actbench.activations.spelling import spelt_as
 from actbench.analysis.quantities import text_name
 from actbench.analysis.suites import TEXTS
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
@@ -17,7 +18,6 @@ from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import has_custom_block
-from actbench.config.schema import BertSection
 from actbench.config.section import PathText, Positive, Section, Seed, Several
 from actbench.config.table import TableSection
 from actbench.data.corpus.documents import open_source
@@ -87,7 +87,7 @@ class BaseFollowUp(Section):
 
 
 class FinetuneFollowUp(BaseFollowUp):
-    """Fine-tune each BERT on every task with each of these seeds."""
+    """Fine-tune each model on every task with each of these seeds."""
 
     finetune: str
     """`table` ([with more keys](tasks.md#your-own-table)), `squad`, `squad_v2`, `glue` or `probes`; the last two take a
@@ -150,7 +150,8 @@ class LabelsFollowUp(FinetuneFollowUp):
 
     @property
     def task_names(self) -> list[str]:
-        return glue.expand(self.tasks or KNOWN_TASKS[self.finetune])
+        known = KNOWN_TASKS[self.finetune]
+        return glue.expand(spelt_as(name, [*known, *glue.GROUPS]) for name in self.tasks or known)
 
     @property
     def suite(self) -> str:
@@ -312,7 +313,7 @@ class ExpectedRun(NamedTuple):
 def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
     """Returns every run that a follow-up creates for a model pre-trained by `recipe`.
 
-    Empty if it is skipped, or if it needs a BERT or coefficients to tune, and the model does not qualify.
+    Empty if it is skipped, or if it needs coefficients to tune and the model has none.
     """
     if isinstance(follow_up, EvaluateFollowUp):
         return [ExpectedRun("evaluate")]
@@ -322,7 +323,7 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
         return [] if follow_up.is_skipped else [ExpectedRun("evaluate", name) for name in follow_up.task_names]
     model, names = recipe.model, follow_up.task_names
     spans = follow_up.finetune in squad.TASKS
-    if not isinstance(model, BertSection) or not has_coefficients_for(follow_up.settings.tune, model, spans=spans):
+    if not has_coefficients_for(follow_up.settings.tune, model, spans=spans):
         return []
     learn = trains_coefficients(follow_up.settings.tune, model, spans=spans)
     tried = follow_up.grid.points(follow_up.settings, coefficients_learn=learn)
@@ -347,7 +348,6 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     if recipe.corpus.source == "recall":
         raise BadInput(Problem("a model of associative recall cannot read a text", hint="leave the follow-up out"))
     if isinstance(follow_up, FinetuneFollowUp):
-        assert isinstance(recipe.model, BertSection)
         tasks = _load_tasks(follow_up, recipe)
         check_request(tasks, follow_up.settings, recipe.model)
         for test in follow_up.transfer:

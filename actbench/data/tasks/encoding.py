@@ -1,7 +1,8 @@
-"""Turns a task's examples into a BERT's inputs: [CLS] a [SEP], or [CLS] a [SEP] b [SEP].
+"""Turns a task's examples into a model's inputs. A BERT's are [CLS] a [SEP], or [CLS] a [SEP] b [SEP].
 
 A question about a long context uses sliding windows: [CLS] question [SEP] part of the context [SEP]. RoBERTa's inputs
 are <s> a </s>, or <s> a </s></s> b </s>, with a single token type. The tokenizer determines the format (see Layout).
+A GPT's inputs are a, or a <|endoftext|> b, after its tokenizer's start token if it adds one, as Llama's does.
 
 Shapes: N examples, B batch, T time (the longest of a batch, rounded up to a multiple of 8); Q questions, W windows,
 C tokens of a question's context.
@@ -20,7 +21,14 @@ from tokenizers import Tokenizer, processors
 from actbench.data.keys import keyed_generator
 from actbench.data.tasks.base import Answer, Example, Question, T
 from actbench.data.tokens.batches import Batch
-from actbench.data.tokens.tokenizer import ROBERTA_SPECIALS, check_specials, encoder_specials, load
+from actbench.data.tokens.tokenizer import (
+    ROBERTA_SPECIALS,
+    check_specials,
+    encoder_specials,
+    end_of_text,
+    end_of_text_id,
+    load,
+)
 
 _ENCODED = 4096  # examples tokenised at a time: the tokenizer's own objects are large
 _MULTIPLE = 8  # widths that suit a GPU's matrix units, and few different shapes to compile for
@@ -72,7 +80,7 @@ class EncodedExamples:
 
     `tokens` (int32) and `segments` (uint8, their types: 1 for a BERT's second text) are flat; `offsets` is (N + 1,)
     int64 and `labels` (N,) float32, or (N, 2) where a label is a span. No example is longer than `length`; `pad` is the
-    id of [PAD]. `cut` says what was lost of those that were longer.
+    id of padding. `cut` says what was lost of those that were longer.
     """
 
     tokens: np.ndarray
@@ -92,20 +100,26 @@ class EncodedExamples:
         return np.diff(self.offsets)
 
 
-def encode(tokenizer_file: Path, examples: Sequence[Example], length: int) -> EncodedExamples:
-    """Tokenises `examples` with BERT's or RoBERTa's tokenizer (a tokenizer.json), each to at most `length` tokens.
+def encode(tokenizer_file: Path, examples: Sequence[Example], length: int, family: str = "bert") -> EncodedExamples:
+    """Tokenises `examples` for a model of that family with its tokenizer.json, each to at most `length` tokens.
 
     A pair that is too long loses tokens from the end of its longer text first (Devlin et al. 2019).
     Raises BadInput as `encoder_tokenizer` does.
     """
-    tokenizer, layout = encoder_tokenizer(tokenizer_file)
+    if family == "bert":
+        tokenizer, layout = encoder_tokenizer(tokenizer_file)
+        pad = layout.pad
+    else:
+        tokenizer = decoder_tokenizer(tokenizer_file)
+        pad = end_of_text_id(tokenizer) or 0
     tokenizer.enable_truncation(length, strategy="longest_first")
     tokens = [np.empty(0, np.int32)]
     segments = [np.empty(0, np.uint8)]
     texts = [_text_or_pair(example) for example in examples]
     for encoding in _encodings(tokenizer, texts, special=True):
-        tokens.append(np.array(encoding.ids, dtype=np.int32))
-        segments.append(np.array(encoding.type_ids, dtype=np.uint8))
+        # A GPT needs a last token even of an empty text.
+        tokens.append(np.array(encoding.ids or [pad], dtype=np.int32))
+        segments.append(np.array(encoding.type_ids or [0], dtype=np.uint8))
 
     # Only an example that fills the length may have been cut, so only those are tokenised a second time.
     full_lengths = np.array([len(ids) for ids in tokens[1:]], dtype=np.int64)
@@ -119,7 +133,7 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int) -> En
         offsets=np.cumsum([*map(len, tokens)], dtype=np.int64),
         labels=np.array([example.label for example in examples], dtype=np.float32),
         length=length,
-        pad=layout.pad,
+        pad=pad,
         cut=_cut(full_lengths, length),
     )
 
@@ -267,6 +281,20 @@ def evaluation_order(encoded: EncodedExamples) -> np.ndarray:
 def in_original_order(outputs: Sequence[T], order: np.ndarray) -> list[T]:
     """Undoes `order`: output number k of N is that of example order[k]."""
     return [outputs[k] for k in np.argsort(order)]
+
+
+def decoder_tokenizer(file: Path) -> Tokenizer:
+    """Returns a GPT's tokenizer for classification. The end-of-text token, if it has one, separates a pair of texts."""
+    tokenizer = load(file)
+    encoded = tokenizer.encode("a")
+    n_leading_specials = [*encoded.special_tokens_mask, 0].index(0)
+    end = end_of_text(tokenizer)
+    tokens_by_role = {"start": encoded.tokens[:n_leading_specials], "separator": [end] if end else []}
+    specials = []
+    for role, tokens in tokens_by_role.items():
+        specials.append({"id": role, "tokens": tokens, "ids": [tokenizer.token_to_id(token) for token in tokens]})
+    tokenizer.post_processor = processors.TemplateProcessing("start $A", "start $A separator $B:0", specials)
+    return tokenizer
 
 
 def encoder_tokenizer(file: Path) -> tuple[Tokenizer, Layout]:

@@ -1,1 +1,1 @@
-"""Fine-tuning a pre-trained BERT on labelled tasks."""
+"""Fine-tuning a pre-trained BERT or GPT on labelled tasks."""

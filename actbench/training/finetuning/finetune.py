@@ -1,4 +1,4 @@
-"""Fine-tuning a pre-trained BERT: many small runs, one after another in one process, that share data and weights."""
+"""Fine-tuning a pre-trained model: many small runs, one after another in one process, that share data and weights."""
 
 import math
 import shutil
@@ -24,6 +24,7 @@ from actbench.evaluation.predict import BATCH_SIZE, Scored, are_finite, encode_e
 from actbench.messages import log
 from actbench.nn.bert import BertClassifier, Finetuned
 from actbench.nn.build import activation_parameters
+from actbench.nn.moe.router import Router
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
 from actbench.store.schema import HardwareRecord, Summary, data_record
@@ -36,13 +37,16 @@ from actbench.training.activation_record import (
     sample_inputs,
     write_activations,
 )
+from actbench.training.finetuning.pieces import continue_dropout, split_micro_batch
 from actbench.training.finetuning.plan import HOW_TO_RESUME, FinetunePlan
 from actbench.training.finetuning.trainable import set_trainable
 from actbench.training.finetuning.warnings import Warnings
 from actbench.training.loop import Loop
 from actbench.training.module import RecipeModule
 from actbench.training.runtime.distributed import fabric_on
+from actbench.training.runtime.footprint import pieces_that_fit
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
+from actbench.training.runtime.loggers import log_row
 from actbench.training.runtime.machine import return_freed_memory
 from actbench.training.runtime.signals import Stop
 
@@ -119,9 +123,14 @@ class Finetuning(Loop):
         encoder = model.encoder
         self.initial_coefficients = coefficients(encoder)
         encoder.recompute = plan.settings.checkpoint_activations
+        for router in encoder.modules():
+            if isinstance(router, Router):  # only the task's loss is minimised, as in transformers' classifiers
+                router.loss_weights = (0.0, 0.0)
         self.trained = set_trainable(model, plan.settings.tune, plan.seed)
         loss = partial(_loss, regression=plan.data.task.kind == "regression")
         recipe = _recipe(plan, self.examples, hardware)
+        if not writer.checkpoint.exists():  # a resumed run keeps its pieces
+            hardware = replace(hardware, pieces=_pieces(recipe, self.examples, hardware))
         fabric = fabric_on(hardware)
         # A dense gradient of the embeddings for each micro-batch is slow on a CPU. Apple's GPU has no other.
         encoder.tokens.sparse = recipe.batch.accumulate > 1 and fabric.device.type == "cpu"
@@ -134,7 +143,8 @@ class Finetuning(Loop):
             self.compiler.run(self._warm_up_compiler)
 
     def _warm_up_compiler(self) -> None:
-        first_and_last = (*self.micro_batches(0), *self.micro_batches(self.recipe.validation.every_steps - 1))
+        last_step = self.recipe.validation.every_steps - 1
+        first_and_last = self.split([*self.micro_batches(0), *self.micro_batches(last_step)])
         with self.fabric.autocast():
             warm_up_compiler(self.model, {len(batch["tokens"]) for batch in first_and_last})
 
@@ -176,6 +186,12 @@ class Finetuning(Loop):
             micro_batches.append(batch)
         return micro_batches
 
+    def split(self, batches: list[Batch]) -> list[Batch]:
+        pieces = []
+        for batch in batches:
+            pieces += split_micro_batch(batch, self.module.pieces)
+        return pieces
+
     def log(self, grad_norm: Tensor) -> None:
         """Does nothing: `validate` records the losses of an epoch."""
 
@@ -190,7 +206,7 @@ class Finetuning(Loop):
     def validate(self, coefficient_gradients: Gradients) -> None:
         """Records the epoch that ended, and keeps its weights if they are the best."""
         scores, _, null_threshold, _ = self._score(self.selection)
-        loss = torch.stack(self.module.losses).cpu().double().mean().item()
+        loss = torch.stack(self.module.losses)[:, 0].cpu().double().mean().item()  # without the routers' losses
         if not math.isfinite(loss):
             raise Diverged(f"the loss is no longer finite at step {self.step}")
         self.module.losses.clear()
@@ -276,11 +292,12 @@ class Finetuning(Loop):
         }
         if first.null_threshold is not None:
             summary["null_threshold"] = first.null_threshold
+        log_row(self.loggers, {"step": self.step, "kind": "evaluation", "scores": summary["scores"]})
         self.writer.commit(summary)
         shutil.rmtree(self.writer.checkpoint.parent, ignore_errors=True)
 
     def _score(self, examples: EncodedExamples, null_threshold: float | None = None) -> Scored:
-        batch_size = math.ceil(BATCH_SIZE / self.recipe.batch.accumulate)
+        batch_size = math.ceil(BATCH_SIZE / (self.recipe.batch.accumulate * self.module.pieces))
 
         def compute() -> list[np.ndarray]:
             return predict(self.model, examples, self.hardware.autocast(), batch_size)
@@ -309,6 +326,8 @@ class Finetuning(Loop):
 
 def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:
     """The squared error of scores; the cross-entropy of classes, or of the start and end of a span."""
+    if "preceding" in batch:
+        continue_dropout(model, *batch["preceding"].tolist())
     outputs = model(batch["tokens"], batch["segments"], batch["attention"]).float()
     if regression:
         return batch["weight"] * F.mse_loss(outputs[:, 0], batch["labels"])
@@ -344,10 +363,22 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
         "optimizer": optimizer,
         "schedule": schema.ScheduleSection(kind="linear", warmup_fraction=settings.warmup_fraction),
         "validation": schema.ValidationSection(every_steps=steps_per_epoch),
-        "hardware": schema.HardwareSection(compile=settings.compile),
+        "hardware": schema.HardwareSection(
+            compile=settings.compile, checkpoint_activations=settings.checkpoint_activations
+        ),
         "logging": schema.LoggingSection.model_validate({settings.logger: True} if settings.logger else {}),
     }
-    return recipe_of(plan.parent).model_copy(update=changes)
+    recipe = recipe_of(plan.parent)
+    if recipe.model.family == "gpt" and recipe.model.moe:  # without load balancing, any split gives the same gradient
+        moe = recipe.model.moe.model_copy(update={"load_balance": 0.0, "load_balance_over": "step"})
+        changes["model"] = recipe.model.model_copy(update={"moe": moe})
+    return recipe.model_copy(update=changes)
+
+
+def _pieces(recipe: Recipe, examples: EncodedExamples, hardware: Hardware) -> int:
+    """The fewest pieces of a micro-batch with which the longest examples should fit into the device's memory."""
+    batch = recipe.batch.model_copy(update={"length": int(examples.lengths.max())})
+    return pieces_that_fit(recipe.model_copy(update={"batch": batch}), hardware)
 
 
 def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> int:

@@ -16,11 +16,11 @@ from actbench.config.finetuning import (
     trained_kinds,
     with_swap_defaults,
 )
-from actbench.config.schema import BertSection
+from actbench.config.schema import BertSection, GptSection
 from actbench.data.tasks.base import TaskData, sample, shuffled
 from actbench.errors import BadInput, Problem, rewriting_problems
-from actbench.evaluation.kinds import check_encoder
-from actbench.evaluation.load import WEIGHTS, recipe_of
+from actbench.evaluation.kinds import check_pretrained
+from actbench.evaluation.load import WEIGHTS, check_reads_text, recipe_of
 from actbench.store import Run, identity_hash
 from actbench.store.writer import PlannedRun
 from actbench.training.compat import finetuning_folder, turns_clipping_off
@@ -113,9 +113,9 @@ def plan_finetuning(
     grid: FinetuneGrid | None = None,
 ) -> list[FinetunePlan]:
     """One plan for each task, point of the grid and seed. Raises BadInput if the parent or a task is unusable."""
-    check_encoder(parent)
+    check_pretrained(parent)
+    check_reads_text(parent)
     model = recipe_of(parent).model
-    assert isinstance(model, BertSection)
     tasks = list(tasks)
     seeds = list(seeds)
     check_request(tasks, settings, model)
@@ -134,21 +134,24 @@ def plan_finetuning(
     return plans
 
 
-def trains_coefficients(mode: str, model: BertSection, *, spans: bool) -> bool:
+def trains_coefficients(mode: str, model: BertSection | GptSection, *, spans: bool) -> bool:
     """Whether a mode trains any of the model's activation coefficients. A task with `spans` uses no pooler."""
     return "activation" in trained_kinds(mode) and tunable(model, pools=not spans)["activation"] > 0
 
 
-def has_coefficients_for(mode: str, model: BertSection, *, spans: bool) -> bool:
+def has_coefficients_for(mode: str, model: BertSection | GptSection, *, spans: bool) -> bool:
     """Whether the model has the coefficients that a mode trains or freezes; True for other modes."""
     return mode not in WITHOUT_COEFFICIENTS or tunable(model, pools=not spans)["activation"] > 0
 
 
-def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: BertSection) -> None:
-    """Raises BadInput for a missing logger, a task with too few examples, and a mode that the model does not allow."""
+def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: BertSection | GptSection) -> None:
+    """Raises BadInput for a missing logger, too few examples, and a task or mode that the model does not allow."""
     with rewriting_problems(lambda problem: replace(problem, key="logger")):
         check_installed([settings.logger] if settings.logger else [])
     for data in tasks:
+        if data.task.kind == "spans" and model.family != "bert":
+            hint = "give a BERT; a GPT can be fine-tuned on glue, probes or a table"
+            raise BadInput(Problem("fine-tuning on SQuAD needs a BERT, and this is a GPT", hint=hint))
         _check_size(data, settings)
         _check_mode(settings.tune, model, spans=data.task.kind == "spans")
 
@@ -166,13 +169,17 @@ def _check_size(data: TaskData, settings: FinetuneSettings) -> None:
         raise BadInput(Problem(message, hint=f"a train size of at most {max_size}"))
 
 
-def _check_mode(mode: str, model: BertSection, *, spans: bool) -> None:
+def _check_mode(mode: str, model: BertSection | GptSection, *, spans: bool) -> None:
     if not has_coefficients_for(mode, model, spans=spans):
         message = f"'{mode}' needs activation coefficients, and {activation_tag(model)} has none"
         raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
+    if "weight" in trained_kinds(mode) or "bias" not in trained_kinds(mode):
+        return
+    n_biases = tunable(model, pools=not spans)["bias"]
+    if n_biases == 0:  # as in LLaMA's layout
+        hint = "use 'full', 'activation' or 'head' instead"
+        raise BadInput(Problem(f"'{mode}' trains biases, and the model has none", key="tune", hint=hint))
     n_requested = random_biases(mode)
-    if n_requested is not None:
-        n_biases = tunable(model, pools=not spans)["bias"]
-        if n_requested > n_biases:
-            message = f"the model has fewer biases than {n_requested:,}"
-            raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{n_biases}"))
+    if n_requested is not None and n_requested > n_biases:
+        message = f"the model has fewer biases than {n_requested:,}"
+        raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{n_biases}"))

@@ -9,10 +9,11 @@ import torch
 from torch import nn
 
 from actbench.config.finetuning import random_biases, trained_kinds
-from actbench.config.schema import BertSection
+from actbench.config.schema import BertSection, GptSection
 from actbench.data.keys import keyed_generator
 from actbench.nn.bert import Bert, BertClassifier, Finetuned
 from actbench.nn.build import activation_parameters, skeleton
+from actbench.nn.gpt import Gpt
 
 
 def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
@@ -37,11 +38,11 @@ def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
     return count
 
 
-def encoder_parts(encoder: Bert, *, pools: bool) -> dict[str, list[nn.Parameter]]:
-    """The parameters of a pre-trained encoder that fine-tuning uses, in order: "bias", "activation" and "weight".
+def encoder_parts(encoder: Bert | Gpt, *, pools: bool) -> dict[str, list[nn.Parameter]]:
+    """The parameters of a pre-trained model that fine-tuning uses, in order: "bias", "activation" and "weight".
 
-    An activation's coefficients are never biases, whatever their name. The language-model head is not used, and the
-    pooler only where the task `pools`.
+    An activation's coefficients are never biases, whatever their name. The language-model head is not used, and a
+    BERT's pooler only where the task `pools`.
     """
     coefficients = activation_parameters(encoder)
     unused = ("head.",) if pools else ("head.", "pooler.")
@@ -59,11 +60,10 @@ def encoder_parts(encoder: Bert, *, pools: bool) -> dict[str, list[nn.Parameter]
 
 
 @functools.lru_cache  # a study calls this for each of its many fine-tunings
-def tunable(model: BertSection, *, pools: bool) -> dict[str, int]:
-    """The size of each part of an encoder without its embeddings, counted without allocating them."""
+def tunable(model: BertSection | GptSection, *, pools: bool) -> dict[str, int]:
+    """The size of each part of a model without its embeddings, counted without allocating them."""
     with torch.device("meta"):
         encoder = skeleton(model, vocab_size=1, length=1)
-    assert isinstance(encoder, Bert)
     return {part: _size(parameters) for part, parameters in encoder_parts(encoder, pools=pools).items()}
 
 

@@ -25,6 +25,7 @@ from actbench.evaluation.load import (
     WEIGHTS,
     check_keeps_weights,
     check_pretrained,
+    has_untrained_head,
     load_any,
     recipe_of,
     settings_of,
@@ -34,7 +35,7 @@ from actbench.evaluation.load import (
 from actbench.files import read_object
 from actbench.nn.bert import Bert, BertClassifier
 from actbench.nn.build import activation_slots, skeleton
-from actbench.nn.gpt import Gpt
+from actbench.nn.gpt import Gpt, GptClassifier
 from actbench.nn.width import widths
 from actbench.store import Run
 from actbench.store.atomic import check_new, new_folder, write_json
@@ -103,7 +104,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     config.dtype = "float32"
 
     tensors = _weights(model, section)
-    if isinstance(whole, BertClassifier):
+    if isinstance(whole, BertClassifier | GptClassifier):
         tensors |= _classifier(run, whole, config)
     unused = _unused_prefixes(run, section, config, is_classifier=is_classifier)
     tensors = {name: tensor for name, tensor in tensors.items() if not name.startswith(unused)}
@@ -189,8 +190,8 @@ def _unused_prefixes(
 ) -> tuple[str, ...]:
     """Returns how the names of the weights begin that are left out: tied ones, and parts that were never trained."""
     if is_classifier:
-        return ("cls.",)
-    prefixes = ["cls.predictions.decoder."]
+        return ("cls.", "lm_head.")
+    prefixes = ["cls."] if has_untrained_head(run) else ["cls.predictions.decoder."]
     if config.tie_word_embeddings:
         prefixes.append("lm_head.")
     # Before fine-tuning, only a published checkpoint's pooler is trained, and `transformers` has it with tanh alone.
@@ -237,13 +238,17 @@ def _activation_key(config: Any) -> str:
 
 
 def _check_classifier(run: Run) -> None:
-    """Raises BadInput unless the fine-tuned run has a model that BertForSequenceClassification can hold."""
+    """Raises BadInput unless the fine-tuned run has a model that a `ForSequenceClassification` can hold."""
     check_keeps_weights(run)
     section = run.recipe.model
     if task_of(run).kind == "spans":
         hint = "export its pre-trained run, and fine-tune that in transformers"
         raise BadInput(Problem(f"{run.id} answers questions, and only classifiers are exported", hint=hint))
-    assert isinstance(section, BertSection)  # no other model is fine-tuned
+    if not isinstance(section, BertSection):
+        if labels_of(task_of(run), run.info["data"]).mean:
+            message = f"{run.id} adds a mean to its scores, and a GPT's classifier in transformers has no bias"
+            raise BadInput(Problem(message, hint="actbench eval predictions gives its scores"))
+        return
     problems = _model_problems(recipe_of(run).model)
     if section.pooling != "cls":
         message = f"transformers has no classifier with {section.pooling} pooling: its pooler reads [CLS]"
@@ -263,7 +268,7 @@ def _check_classifier(run: Run) -> None:
         raise BadInput(problems)
 
 
-def _classifier(run: Run, model: BertClassifier, config: Any) -> dict[str, Tensor]:
+def _classifier(run: Run, model: BertClassifier | GptClassifier, config: Any) -> dict[str, Tensor]:
     """Puts the task's labels into `config`, and returns the last layer. It gives a score in the table's unit."""
     labels = labels_of(task_of(run), run.info["data"])
     names = labels.classes or ("score",)
@@ -271,6 +276,8 @@ def _classifier(run: Run, model: BertClassifier, config: Any) -> dict[str, Tenso
     config.label2id = {name: index for index, name in enumerate(names)}
     config.problem_type = "single_label_classification" if labels.classes else "regression"
     dense = model.classifier.dense
+    if isinstance(model, GptClassifier):
+        return {"score.weight": labels.sd * dense.weight}
     return {"classifier.weight": labels.sd * dense.weight, "classifier.bias": labels.sd * dense.bias + labels.mean}
 
 

@@ -1,0 +1,48 @@
+"""Splits a micro-batch that does not fit into memory, so that its gradient stays the same, dropout included."""
+
+import torch
+
+from actbench.data.tokens.batches import Batch
+from actbench.nn.attention import Attention
+from actbench.nn.bert import BertClassifier, Finetuned
+from actbench.nn.dropout import Dropout
+
+
+def split_micro_batch(batch: Batch, n_pieces: int) -> list[Batch]:
+    """Returns exactly `n_pieces` batches of consecutive examples, whose mean loss is the loss of `batch`.
+
+    Each has the key `preceding`: the numbers of sequences and of real tokens in the pieces before it.
+    """
+    if n_pieces == 1:
+        return [batch]
+    n_examples = len(batch["tokens"])
+    lengths = batch["attention"].sum(1)
+    pieces = []
+    for index in range(n_pieces):
+        start = index * n_examples // n_pieces
+        end = (index + 1) * n_examples // n_pieces
+        # An epoch's last batch may have too few examples. An empty piece then repeats one, with a weight of zero.
+        rows = slice(start, max(end, start + 1))
+        piece = {key: value[rows] for key, value in batch.items() if key != "weight"}
+        piece["weight"] = batch["weight"] * (n_pieces * (end - start) / n_examples)
+        piece["preceding"] = torch.tensor([start, int(lengths[:start].sum())])
+        pieces.append(piece)
+    return pieces
+
+
+def continue_dropout(model: Finetuned, n_sequences: int, n_tokens: int) -> None:
+    """Gives the next forward pass the dropout masks that follow those of so many sequences and real tokens."""
+    encoder = model.encoder
+    width = encoder.tokens.embedding_dim
+    for module in model.modules():
+        if isinstance(module, Dropout):  # most of them see a row for each real token
+            module.skip(n_tokens * width)
+    if isinstance(model, BertClassifier):
+        model.classifier.dropout.skip(n_sequences * width)
+        if model.encoder.pooling == "cls":  # the last block computes only the first position
+            for module in encoder.layers[-1].children():
+                if isinstance(module, Dropout):
+                    module.skip(n_sequences * width)
+    for module in model.modules():
+        if isinstance(module, Attention):  # see `Padding.attention_rows`
+            module.dropout.skip(n_sequences * module.n_heads * encoder.length**2)
