@@ -78,7 +78,8 @@ class FinetuneSettings(Section):
     """micro-batches per step; null: one on a GPU, on a CPU as many as keep memory low. Another number gives other
     dropout masks"""
     length: Annotated[Integer, Field(ge=8)] = 128
-    """tokens; at most as many as the model was pre-trained on, or as its recipe's `finetuning.length`"""
+    """tokens; at most as many as the model was pre-trained on, or as its recipe's `finetuning.length`. For a
+    table with longer rows, that maximum takes the place of this default"""
     lr: PositiveFloat = 5e-5
     """peak learning rate of the weights; the recipe's `finetuning.lr` takes the place of this default"""
     activation_lr: PositiveFloat | None = None

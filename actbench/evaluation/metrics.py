@@ -2,13 +2,13 @@
 
 import re
 import string
-import unicodedata
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
 import numpy as np
 
 from actbench.data.tasks.base import MEAN, Question, Task
+from actbench.data.tasks.squad import is_unspaced
 
 Scores = dict[str, float]
 
@@ -16,8 +16,6 @@ ROUNDING = 1e-5  # relative tolerance: 100 times the precision of fp32, since er
 BF16_ROUNDING = 2**-7  # relative tolerance: the largest gap between adjacent bf16 values
 ARTICLES = re.compile(r"\b(a|an|the)\b")
 NO_PUNCTUATION = str.maketrans("", "", string.punctuation)
-# The scripts that put no spaces between words, as the Unicode names of their letters begin.
-UNSPACED_SCRIPTS = ("CJK", "HIRAGANA", "KATAKANA", "HALFWIDTH KATAKANA", "THAI", "LAO", "KHMER", "MYANMAR", "TIBETAN")
 
 
 def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
@@ -80,14 +78,13 @@ def _is_constant(values: np.ndarray) -> bool:
 def squad_v1(questions: Sequence[Question], answers: Mapping[str, str]) -> Scores:
     """Returns EM and F1 of evaluate-v1.1.py, in [0, 1]. Each question is scored against its best gold answer.
 
-    A question with no gold answer scores 0. Two texts that are empty after normalisation are an exact match with an F1
-    of 0; in 2.0 their F1 is 1.
+    Two texts that are empty after normalisation are an exact match with an F1 of 0; in 2.0 their F1 is 1.
     """
     exact, f1 = [], []
     for question in questions:
         prediction, golds = answers[question.id], [answer.text for answer in question.answers]
         exact.append(max((normalize(prediction) == normalize(gold) for gold in golds), default=False))
-        f1.append(max((_overlap(prediction, gold) for gold in golds), default=0.0))
+        f1.append(max((_overlap(prediction, gold, question.unspaced) for gold in golds), default=0.0))
     return {"exact_match": float(np.mean(exact)), "f1": float(np.mean(f1))}
 
 
@@ -113,7 +110,7 @@ def f1_v2(text: str, question: Question) -> float:
     scores = []
     for gold in _golds(question):
         if normalize(text) and normalize(gold):
-            scores.append(_overlap(text, gold))
+            scores.append(_overlap(text, gold, question.unspaced))
         else:  # no answer is right only if there is none
             scores.append(float(normalize(text) == normalize(gold)))
     return max(scores)
@@ -124,25 +121,20 @@ def normalize(text: str) -> str:
     return " ".join(ARTICLES.sub(" ", text.lower().translate(NO_PUNCTUATION)).split())
 
 
-def unspaced_share(questions: Sequence[Question]) -> float:
-    """Returns the share of the gold answers in a script without spaces, in which F1 cannot find the words."""
-    texts = []
-    for question in questions:
-        texts += [answer.text for answer in question.answers]
-    return sum(map(_is_unspaced, texts)) / max(1, len(texts))
-
-
-def _is_unspaced(text: str) -> bool:
-    return any(unicodedata.name(character, "").startswith(UNSPACED_SCRIPTS) for character in text)
-
-
 def _golds(question: Question) -> list[str]:
     """Returns SQuAD 2.0's gold answers that are non-empty after normalisation, or "" if there are none."""
     return [answer.text for answer in question.answers if normalize(answer.text)] or [""]
 
 
-def _overlap(text: str, gold: str) -> float:
+def _words(text: str, unspaced: bool) -> list[str]:
+    """Returns the normalised words. With `unspaced`, each character of a script without spaces is a word."""
+    if unspaced:
+        text = "".join(f" {character} " if is_unspaced(character) else character for character in text)
+    return normalize(text).split()
+
+
+def _overlap(text: str, gold: str, unspaced: bool) -> float:
     """Returns the harmonic mean of precision and recall of words; a word counts as often as it occurs."""
-    words, right = normalize(text).split(), normalize(gold).split()
+    words, right = _words(text, unspaced), _words(gold, unspaced)
     same = (Counter(words) & Counter(right)).total()
     return 2 * same / (len(words) + len(right)) if same else 0.0

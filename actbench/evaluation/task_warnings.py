@@ -1,38 +1,27 @@
-"""What a task's score hides: text that the model never reads, an F1 that finds no words, and a constant answer."""
+"""What a task's score hides: text that the model never reads, and a constant answer."""
 
 import logging
 from collections.abc import Mapping, Sequence
 
 from actbench.config import FinetuneSettings
-from actbench.data.tasks.base import AnyExample, Question
+from actbench.data.tasks.base import AnyExample
 from actbench.data.tasks.encoding import EncodedExamples, Windows
 from actbench.data.tokens.information_loss import removed_marks, warn_of_marks
 from actbench.evaluation.load import TOKENIZER
-from actbench.evaluation.metrics import unspaced_share
 from actbench.evaluation.text import load_tokenizer_once, warn_of_unknown
 from actbench.messages import log
 from actbench.store import Run
 from actbench.store.schema import MANY_CUT
 
-TOLERATED_UNSPACED = 0.01  # share of the answers. SQuAD's own have a few Chinese names
-
 
 def warn_of_texts(name: str, run: Run, examples: Sequence[AnyExample], encoded: EncodedExamples) -> None:
-    """Warns of what the run's tokenizer loses of the examples, and of answers that F1 cannot split into words."""
+    """Warns of what the run's tokenizer loses of the examples."""
     warn_of_unknown(encoded.tokens, name, run)
     texts: set[str] = set()  # many questions share a context
     for example in examples:
-        if isinstance(example, Question):
-            texts.update((example.text, example.context))
-        else:
-            texts.update((example.text_a, example.text_b or ""))
+        texts.update(example.texts)
     marks = removed_marks(load_tokenizer_once(run.file(TOKENIZER)), sorted(texts))
     warn_of_marks(marks, name, "a cased model keeps them")
-    if isinstance(encoded, Windows) and (share := unspaced_share(encoded.questions)) > TOLERATED_UNSPACED:
-        log.warning(
-            f"{name}: {share:.0%} of the answers are in a script without spaces. F1 counts the words between spaces, "
-            "as SQuAD's does, so a partly right answer may score 0 (read exact_match, or score predictions.json)"
-        )
 
 
 def report_cuts(name: str, run: Run, settings: FinetuneSettings, sets: Mapping[str, EncodedExamples]) -> None:

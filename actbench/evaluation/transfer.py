@@ -21,6 +21,7 @@ from actbench.evaluation.load import check_keeps_weights, load_on_device, settin
 from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
 from actbench.evaluation.task_warnings import report_cuts, warn_of_constant, warn_of_texts
 from actbench.files import csv_cell
+from actbench.messages import log
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
 from actbench.store.schema import Summary, data_record
@@ -76,6 +77,12 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     if test in INFERENCE and learned.labels != NLI:
         message = f"{mismatch}; {test} tests a task with the labels {', '.join(NLI)}"
         raise BadInput(Problem(message, hint="a run fine-tuned on mnli"))
+    if learned.name == "squad" and facts["without_answer"]:  # a model of SQuAD 1.1 always answers
+        examples = [question for question in examples if question.answers]
+        if not examples:
+            raise BadInput(Problem("no question has an answer to score", str(file)))
+        log.info(f"{file.name}: {facts['without_answer']:,} questions have no answer, and are not scored")
+        facts = {**facts, "rows": len(examples), "examples_sha256": digest(examples)}
     task = replace(learned, name=f"{learned.name} to {test}")
 
     def measure(model: Any) -> Result:
@@ -210,9 +217,12 @@ def _outputs(
     model: Any, run: Run, examples: Sequence[AnyExample], name: str
 ) -> tuple[EncodedExamples, list[np.ndarray]]:
     """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
-    encoded = encode_examples(run, settings_of(run), examples, cached=False)  # no other run could use them
+    settings = settings_of(run)
+    if _learned_table(run) and run.summary.get("truncated", {}).get("train") == 0:  # it has learned from whole texts
+        settings = settings.model_copy(update={"length": run.recipe.finetuning_length})
+    encoded = encode_examples(run, settings, examples, cached=False)  # no other run could use them
     warn_of_texts(name, run, examples, encoded)
-    report_cuts(name, run, settings_of(run), {"test": encoded})
+    report_cuts(name, run, settings, {"test": encoded})
     outputs = predict(model, encoded)
     if not are_finite(outputs):
         raise RunFailed(f"{run.id}: an output is not a number")

@@ -23,6 +23,7 @@ from actbench.config.table import TableSection
 from actbench.data.corpus.documents import open_source
 from actbench.data.tasks import glue, probes, squad
 from actbench.data.tasks.base import TaskData
+from actbench.data.tasks.overlap import without_overlap
 from actbench.data.tasks.table import BUILT_IN, describe_table, load_table, read_labelled, table_name
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.evaluate import Evaluation
@@ -388,10 +389,12 @@ def _load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:
 @cache
 def _load(name: str, data: str) -> TaskData:
     load = squad.load_squad if name in squad.TASKS else glue.load_glue
-    return load(name, None if data == HUB else Path(data))
+    return without_overlap(load(name, None if data == HUB else Path(data)))
 
 
-_table = cache(load_table)
+@cache
+def _table(table: TableSection) -> TaskData:
+    return without_overlap(load_table(table))
 
 
 @cache

@@ -11,8 +11,7 @@ import yaml
 
 from actbench.config.table import TableSection
 from actbench.data.tasks.glue import load_glue
-from actbench.data.tasks.table import describe_table, labels_of, load_table, own_table_in, table_name
-from actbench.messages import sent_to
+from actbench.data.tasks.table import labels_of, load_table, own_table_in, table_name
 from actbench.store import Run
 from actbench.training.hf.export_model import export_model
 from support.commands import command
@@ -32,12 +31,6 @@ def write(path, header, labels, row="text {n},{label}", n_rows=30):
     return path
 
 
-def description(data):
-    with sent_to((lines := []).append):
-        describe_table(data)
-    return lines
-
-
 def load(path, **keys):
     return load_table(TableSection(data=str(path), **keys))
 
@@ -53,7 +46,7 @@ def written_labels(data):
     [
         ("label", ["spam", "Ham", " ham", "ham"], ("ham", "spam"), "spam"),
         ("label", ["é", "e\u0301", "é", "no", "no", "No."], ("no", "é"), "é"),
-        ("Stars", ["10", "2", "2.0", "-1"], ("-1", "2", "10"), "10"),
+        ("Stars", ["10", "2", "2.0", "-3"], ("-3", "2", "10"), "10"),
         ("label", ["1", "01", "001", "1.0"], ("001", "01", "1"), "1"),
         ("score", ['"2,5"', "1"], (), "2.5"),
         ("score", ["1", "0"], ("0", "1"), "1"),
@@ -74,12 +67,22 @@ def test_codes_that_spell_the_same_number_are_different_classes(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("labels", "warns"),
-    [("0 1 2 -1", True), ("yes no -", True), ("-1 0 1", False), ("-2 -1 0 1 2", False), ("+ -", False)],
+    ("labels", "kind"),
+    [
+        ("0 1 2 -1", "classes"),
+        ("0 1 -1.0", "classes"),
+        ("yes no -", "classes"),
+        ("0.5 4.2 -1.0", "score"),
+        ("-1 1", None),
+        ("-2 -1 0 1 2", None),
+        ("+ -", None),
+    ],
 )
-def test_a_class_that_may_mean_no_label_gets_a_warning(tmp_path, labels, warns):
-    lines = description(load(write(tmp_path / "a.csv", "text,label", labels.split())))
-    assert ("if it means no label" in lines[-1]) == warns
+def test_a_label_that_may_mean_none_needs_the_kind(tmp_path, labels, kind):
+    path = write(tmp_path / "a.csv", "text,label", labels.split())
+    if kind:
+        assert "may mean that the row has no label" in refusal(load, path)
+    assert len(set(written_labels(load(path, kind=kind)).values())) == len(labels.split())
 
 
 def test_what_the_labels_mean_names_the_run_and_the_format_does_not(tmp_path):
@@ -131,14 +134,15 @@ def test_what_is_in_doubt_is_refused_with_its_line(tmp_path, header, labels, key
     assert message in refusal(load, write(tmp_path / "a.csv", header, labels), **keys)
 
 
-def test_a_row_of_totals_and_a_second_header_are_no_examples_and_a_lone_class_is_doubted(tmp_path):
+def test_a_row_of_totals_and_a_second_header_are_no_examples_and_a_lone_class_needs_the_kind(tmp_path):
     path = write(tmp_path / "a.csv", "text,label", ["good", "bad"])
     content = path.read_text()
     for row, message in ((",30", "a.csv:32: no text"), ("Text,Label", "a.csv:32: the names of the columns again")):
         path.write_text(content + row)
         assert message in refusal(load, path)
     path.write_text(content + "fine,godo")
-    assert description(load(path))[-1].endswith("perhaps misspelt: godo")
+    assert "a.csv:32: only one row has the label 'godo'" in refusal(load, path)
+    assert load(path, kind="classes").task.labels == ("bad", "godo", "good")
 
 
 def test_a_fifth_is_held_out_evenly_whatever_the_order_and_equal_texts_stay_together(tmp_path):
@@ -156,7 +160,6 @@ def test_a_validation_file_is_found_or_given_and_has_the_training_rows_classes(t
     write(folder / "validation.csv", "label,text", "C", "{label},text {n}", n_rows=4)
     data = load(folder)
     assert len(data.train) == 30 and [example.label for example in data.evaluation["dev"]] == [2] * 4
-    assert description(data)[-1] == "warning: moods: training rows have the same text as 4 of the scored rows"
     other = write(tmp_path / "other.csv", "text,label", "ad")
     assert "other.csv:3: the training rows have no label 'd'" in refusal(load, folder, validation=str(other))
 
@@ -244,8 +247,7 @@ def test_a_study_fine_tunes_on_a_table_and_reports_it_by_its_name(tmp_path, corp
     assert "notes to table" in page and "GLUE" not in page and "published set" not in page
 
 
-def test_a_pair_without_its_second_text_is_reported_by_its_line(tmp_path, capsys):
+def test_a_pair_without_its_second_text_is_refused_by_its_line(tmp_path):
     path = write(tmp_path / "pairs.csv", "text1,text2,score", ["0.5", "1.5"], row="a {n},b,{label}")
     path.write_text(path.read_text() + "Total,,30\n")
-    load(path)
-    assert "pairs.csv:32: no text under text2" in capsys.readouterr().err
+    assert "pairs.csv:32: no text under text2" in refusal(load, path)

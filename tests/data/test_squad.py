@@ -33,15 +33,14 @@ def test_real_files_give_every_question_and_a_subset_is_called_one():
 def test_hub_and_files_give_the_same_questions(tmp_path, monkeypatch):
     questions = [GOOD, asked("q2", "When?", ("2016", 24), ("in 2016", 21)), asked("q3", "Where?")]
     hub = tmp_path / "hub"
-    files = load_squad("squad", write(tmp_path, train=file_of(questions, TEXT), dev=file_of(questions, TEXT)))
+    files = load_squad("squad", write(tmp_path, train=file_of(questions, TEXT), dev=file_of(questions[:2], TEXT)))
     assert files.train[1:] == [Question("q2", "When?", TEXT, (Answer("2016", 24), Answer("in 2016", 21)))]
-    assert len(files.evaluation["dev"]) == 3, "a question without an answer is dropped from training only"
     assert digest(files.train[:1]).startswith("118acc8a4c57"), "as in released runs"
     answers = [{name: [a[name] for a in q["answers"]] for name in ("text", "answer_start")} for q in questions]
     rows = [{**q, "context": TEXT, "answers": lists} for q, lists in zip(questions, answers, strict=True)]
     (hub / "plain_text").mkdir(parents=True)
-    for split in ("train", "validation"):
-        pandas.DataFrame(rows).to_parquet(hub / "plain_text" / f"{split}-00000-of-00001.parquet")
+    for split, n_rows in (("train", 3), ("validation", 2)):
+        pandas.DataFrame(rows[:n_rows]).to_parquet(hub / "plain_text" / f"{split}-00000-of-00001.parquet")
     monkeypatch.setattr("huggingface_hub.snapshot_download", lambda *_, **__: str(hub))
     downloaded = load_squad("squad", None)
     assert (downloaded.train, downloaded.evaluation) == (files.train, files.evaluation)
@@ -71,13 +70,28 @@ def test_a_compressed_file_with_other_line_breaks_is_read(tmp_path):
     assert [question.id for question in load_squad("squad", tmp_path).train] == ["q1"]
 
 
-def test_unanswerable_questions_in_version_1_and_a_subset_are_reported(encoder, tmp_path, capsys):
+def test_version_1_refuses_to_score_questions_without_an_answer(tmp_path):
     data = made_up(tmp_path / "data", "2.0")
     for file in data.glob("*-v2.0.json"):
         file.rename(file.with_name(file.name.replace("-v2.0", "")))
-    command.squad(str(encoder.folder), data=str(data), train_size="8", epochs=1, runs=tmp_path)
-    messages = capsys.readouterr().err
-    assert "have no answer and score 0 (SQuAD 2.0 is --version 2.0)" in messages and "squad: a subset" in messages
+    message = refusal(load_squad, "squad", data)
+    assert "5 development questions have no answer" in message and "--version 2.0" in message
+
+
+@pytest.mark.parametrize(
+    ("gold", "prediction", "n_english", "f1"),
+    [
+        ("长江", "长江口", 0, 0.8),
+        ("iPhone 手机", "iPhone手", 0, 0.8),
+        ("서울", "서울시", 0, 0.0),
+        ("长江", "长江口", 100, 0.0),
+    ],
+)
+def test_f1_counts_characters_in_a_file_whose_script_has_no_spaces(tmp_path, gold, prediction, n_english, f1):
+    rows = [asked("q", "?", (gold, 0)), *(asked(str(n), "?", ("river", 0)) for n in range(n_english))]
+    questions, _ = read_questions(write(tmp_path, dev=file_of(rows, TEXT)) / "dev-v1.1.json", training=False)
+    for score in (squad_v1, squad_v2):
+        assert score(questions[:1], {"q": prediction})["f1"] == pytest.approx(f1)
 
 
 def test_a_broken_file_is_reported_with_the_place(tmp_path):
@@ -127,7 +141,8 @@ def test_epochs_are_rafts_unless_given():
 def test_the_command_makes_the_runs_of_a_study_and_names_bad_input(encoder, tmp_path, capsys):
     options = {"from_run": str(encoder.folder), "data": str(made_up(tmp_path / "data")), "runs": tmp_path}
     command.squad(**options, train_size="16", epochs=1)
-    assert "exact_match" in capsys.readouterr().out
+    printed = capsys.readouterr()
+    assert "exact_match" in printed.out and "squad: a subset" in printed.err
     settings = SquadSettings(train_size=16, epochs=1)
     follow_up = SquadFollowUp(finetune="squad", seeds=(0,), data=options["data"], settings=settings)
     assert [plan.run.status for plan in plan_follow_up(encoder, follow_up, tmp_path)] == ["finished"]

@@ -90,6 +90,14 @@ def test_questions_are_answered_as_in_fine_tuning(encoder, tmp_path, monkeypatch
     assert run.file("predictions.json").read_text() == tuned.file("predictions.json").read_text()
 
 
+def test_a_model_that_always_answers_is_scored_only_on_questions_that_have_an_answer(encoder, tmp_path):
+    data = load_squad("squad", squad_files.made_up(tmp_path / "squad"))
+    tuned = finetuned(encoder, tmp_path, data=data, keep_weights=True)
+    file = squad_files.made_up(tmp_path / "other", "2.0") / "dev-v2.0.json"
+    (run,) = evaluate([plan_transfer(tuned, "squad", file, tmp_path)])
+    assert (run.summary["examples"], run.info["data"]["without_answer"]) == (15, 5)
+
+
 def study(study_file, glue, *tests, tasks=("mnli",)):
     """GELU and ReLU, with a follow-up for each test. All of them fine-tune the same runs."""
     tuning = {"finetune": "glue", "tasks": list(tasks), "data": str(glue), "seeds": [0], "settings": {"epochs": 1}}

@@ -164,8 +164,8 @@ def test_released_runs_are_found_and_new_ones_beside_them_do_not_clip_either(enc
         follow_up = finetuning(tmp_path, **settings)
         study = {"name": "a", "title": "A", "experiments": [experiment(follow_ups=[follow_up])]}
         (tmp_path / "study.yaml").write_text(json.dumps(study))
-        messages = []
-        open_study(tmp_path / "study.yaml", tmp_path, messages.append)
+        with sent_to((messages := []).append):
+            open_study(tmp_path / "study.yaml", tmp_path)
         return " ".join(messages)
 
     write_recipe(tmp_path, corpus_file)
@@ -212,8 +212,8 @@ def glue(encoder, tmp_path, capsys):
     """Runs `finetune glue` in this process on made-up MNLI and STS-B, and returns what it printed."""
     data = mnli(tmp_path / "GLUE")
     (data / "STS-B").mkdir()
-    rows = "".join(f"the {'old ' * (i % 6)}river\ta stone\t{i % 6}.0\n" for i in range(40))
-    for split in ("train", "dev"):
+    for split, thing in (("train", "stone"), ("dev", "house")):
+        rows = "".join(f"the {'old ' * (i % 6)}river\ta {thing}\t{i % 6}.0\n" for i in range(40))
         (data / "STS-B" / f"{split}.tsv").write_text(f"sentence1\tsentence2\tscore\n{rows}")
     defaults = {"data": str(data), "tasks": "mnli", "epochs": 1, "runs": tmp_path / "runs"}
 
@@ -302,10 +302,3 @@ def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path, number, 
     with pytest.raises(Interrupted, match="the same command resumes") as caught:
         glue(seeds="0-1", jobs=jobs, epochs=100_000, settings=["patience=null"])
     assert caught.value.exit_code == code and list(tmp_path.glob("runs/*/checkpoints/last.ckpt"))
-
-
-def test_a_length_beyond_the_pretrained_one_is_warned_of(encoder, tmp_path):
-    for settings, expected in (({"length": 64}, True), ({}, False)):
-        with sent_to((said := []).append):
-            list(training.finetune(plans(encoder, tmp_path, epochs=1, **settings)))
-        assert any("length is 32, not" in message for message in said) == expected

@@ -1,4 +1,4 @@
-"""Fine-tuning says what it cuts, when F1 finds no words, and when a score is that of one constant answer."""
+"""Fine-tuning says what it cuts, and when a score is that of one constant answer."""
 
 import json
 from dataclasses import replace
@@ -7,16 +7,21 @@ import numpy as np
 import pytest
 
 from actbench.config import FinetuneSettings, SquadSettings
-from actbench.data.tasks.base import Answer, Example, Question
+from actbench.data.tasks.base import Example, Question
 from actbench.data.tasks.encoding import Cut
+from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.metrics import is_constant_answer
 from actbench.evaluation.predict import encode_examples
 from actbench.evaluation.task_warnings import report_cuts, warn_of_texts
+from actbench.evaluation.transfer import plan_transfer
 from actbench.messages import sent_to
 from actbench.report.caveats import caveats
 from actbench.store import Run
 from actbench.training.finetuning.finetune import finetune
 from support.commands import command
+from support.faults import refusal
+from support.pretraining import train
+from support.tiny import write_recipe
 from support.toy_finetuning import CLASSES, SCORES, finetuned, plans, toy_data
 
 
@@ -78,6 +83,27 @@ def test_cuts_are_warned_of_once_before_training_and_recorded_in_each_run(encode
     assert any(caveat.startswith("On toy, 25% of the scored examples") for caveat in caveats(runs, "gelu"))
 
 
+def test_a_table_is_read_whole_if_the_model_can_and_is_cut_only_on_request(tmp_path, corpus_file):
+    parent = train(write_recipe(tmp_path, corpus_file, batch={"sequences": 2, "length": 160}, budget={"steps": 1}))
+
+    def length(n_words, source="table", **settings):
+        data = toy_data()
+        data = replace(data, train=[replace(example, text_a=words(n_words)) for example in data.train])
+        data.facts["source"] = source
+        return plans(parent, tmp_path, data=data, **settings)[0].settings.length
+
+    assert [length(126), length(127), length(127, "files"), length(127, length=128)] == [128, 160, 128, 128]
+    assert "60 of 80 rows are longer than the 160 tokens" in refusal(length, 159)
+    assert length(159, length=160) == 160
+
+    data = toy_data()
+    data.facts.update(source="table", columns={"text": ["text"], "label": "label"})
+    tuned = finetuned(parent, tmp_path, data=data, keep_weights=True)
+    (tmp_path / "long.csv").write_text(f"text,label\n{words(150)},yes\n")
+    (test,) = evaluate([plan_transfer(tuned, "table", tmp_path / "long.csv", tmp_path)])
+    assert test.summary["truncated"] == {"test": 0.0}
+
+
 @pytest.mark.parametrize(
     ("task", "predictions", "labels", "expected"),
     [
@@ -105,9 +131,9 @@ def test_a_constant_answer_is_said_and_recorded_by_evaluation_set(encoder, tmp_p
 
 
 def test_the_command_says_both_beside_the_scores_also_of_finished_runs_and_in_a_transfer(encoder, write):
-    rows = [f"{words(40)}{ending},{ending}" for ending in ("river", "stone") * 10]  # they differ in what is cut
+    rows = [f"{words(40)}{n},{n % 2}" for n in range(20)]  # they differ in what is cut
     file = write("\n".join(["text,label", *rows]), "long.csv")
-    arguments = ("--data", file, "--validation", file, "--epochs", 1, "--keep-weights", "--json")
+    arguments = ("--data", file, "--set", "length=32", "--epochs", 1, "--keep-weights", "--json")
     for _ in ("trained", "finished already"):
         done = command("finetune", "table", "--from", encoder.folder, *arguments)
         assert "long: 100% of the scored examples were cut short" in done.stderr
@@ -117,15 +143,6 @@ def test_the_command_says_both_beside_the_scores_also_of_finished_runs_and_in_a_
     assert "20 of 20 test examples are cut" in done.stderr and "every example the same answer" in done.stderr
     (test,) = json.loads(done.stdout)["results"]
     assert Run(file.parent / "runs" / test["evaluation"]).summary["constant_answer"] == {"test": True}
-
-
-@pytest.mark.parametrize(
-    ("answer", "is_warned"), [("长江", True), ("さくら", True), ("แมว", True), ("서울", False), ("river", False)]
-)
-def test_f1_says_that_it_finds_no_words_in_a_script_without_spaces(encoder, answer, is_warned):
-    questions = [Question("a", "the", answer, (Answer(answer, 0),))]
-    messages = said(warn_of_texts, "squad", encoder, questions, encode_examples(encoder, SquadSettings(), questions))
-    assert ("100% of the answers are in a script without spaces" in messages) == is_warned
 
 
 def test_marks_that_the_tokenizer_removes_from_a_task_are_warned_of(encoder):

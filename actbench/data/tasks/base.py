@@ -14,6 +14,7 @@ from actbench.errors import BadInput, Problem
 from actbench.files import COMPRESSED
 
 MEAN = "mean"  # the headline of a task with two metrics, as on the GLUE leaderboard
+HELD_OUT_EVERY = 5  # where a task has no rows of its own to score, every fifth text is held out
 EXPORTS = (".tsv", ".csv", ".jsonl", ".json", ".parquet", "/data-*.arrow")  # as `datasets` and pandas write a split
 
 
@@ -24,6 +25,11 @@ class Example:
     text_a: str
     text_b: str | None
     label: float
+
+    @property
+    def texts(self) -> tuple[str, ...]:
+        """What the model reads."""
+        return (self.text_a,) if self.text_b is None else (self.text_a, self.text_b)
 
     def content(self) -> tuple[Any, ...]:
         """Returns what a digest covers; the label as float32, in which the hub stores STS-B's scores."""
@@ -46,16 +52,26 @@ class Answer:
 
 @dataclass(frozen=True)
 class Question:
-    """A question about a context. Any of `answers` is correct; an unanswerable question has none."""
+    """A question about a context. Any of `answers` is correct; an unanswerable question has none.
+
+    `unspaced` marks the questions of a file in a script without spaces, such as Chinese: F1 then counts characters.
+    """
 
     id: str
     text: str
     context: str
     answers: tuple[Answer, ...]
+    unspaced: bool = False
+
+    @property
+    def texts(self) -> tuple[str, ...]:
+        """What the model reads."""
+        return self.text, self.context
 
     def content(self) -> tuple[Any, ...]:
         """Returns what a digest covers."""
-        return self.id, self.text, self.context, [astuple(answer) for answer in self.answers]
+        content = (self.id, self.text, self.context, [astuple(answer) for answer in self.answers])
+        return (*content, "unspaced") if self.unspaced else content
 
 
 AnyExample = Example | Question

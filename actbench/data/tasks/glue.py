@@ -14,6 +14,7 @@ from typing import Any
 from actbench.data.file_formats import Row, UnknownLabel, find_columns, parse_rows, text_of
 from actbench.data.hub import download
 from actbench.data.tasks.base import Example, T, Task, TaskData, digest, example_of, file_facts, split_files, task_data
+from actbench.data.tasks.class_names import stored_class_names, with_class_names
 from actbench.data.tasks.labels import parse_number
 from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.files import no_folder
@@ -227,7 +228,9 @@ def _read(
     parsed: list[T] = []
     skipped = 0
     for file in files:
-        rows, broken = parse_rows(file, parse, tolerance, **_OPTIONS.get(name, {}))
+        rows, broken = parse_rows(
+            file, with_class_names(parse, stored_class_names(file)), tolerance, **_OPTIONS.get(name, {})
+        )
         parsed += rows
         skipped += broken
     if not parsed:
@@ -262,6 +265,7 @@ def _label_of(text: str, classes: Mapping[str, float]) -> float:
     """Returns a class index, or STS-B's score of 0 to 5. Raises ValueError, saying what is accepted."""
     if classes:
         word = text.strip().lower().removesuffix(".0")  # pandas writes integers as floats if values are missing
+        word = word.replace(" ", "_")
         if word not in classes:
             raise UnknownLabel(f"unknown label '{text}', accepted: {', '.join(classes)}")
         return classes[word]
@@ -282,7 +286,7 @@ def read_nli(file: Path) -> tuple[list[Example], dict[str, Any]]:
     Rows without a gold label are left out, as SNLI's authors do, and counted. Raises BadInput, naming file and line,
     for a missing file, column or key and for a label that is none of the three.
     """
-    rows, _ = parse_rows(file, _nli_example)
+    rows, _ = parse_rows(file, with_class_names(_nli_example, stored_class_names(file)))
     examples = [example for example in rows if example is not None]
     if not examples:
         raise BadInput(Problem("the file has no labelled rows", where=str(file)))

@@ -16,6 +16,7 @@ NUMBER = re.compile(r"[+-]?(\d+[.,]?\d*|[.,]\d+)(e[+-]?\d+)?", re.IGNORECASE)
 THOUSANDS = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")  # or a decimal comma with three digits
 WHOLE_AS_FLOAT = re.compile(r"([+-]?\d+)\.0")  # pandas writes 1 as 1.0 beside a gap
 MISSING = ("", "nan", "n/a", "#n/a", "<na>", "na", "null")  # as pandas, R, spreadsheets and databases write it
+NO_LABEL = ("-1", "-100", "-")  # in the hub's data sets, in PyTorch's losses, and in SNLI
 SCORE_COLUMNS = ("score", "similarity", "similarityscore", "relatedness", "relatednessscore")
 FEW_CLASSES = 20  # more are doubted if most of them have a single row
 
@@ -56,13 +57,6 @@ class Labels:
         """Returns a predicted class by its name, or a score in the table's unit."""
         return self.classes[int(prediction)] if self.classes else f"{self.mean + self.sd * prediction:.7g}"
 
-    @property
-    def placeholders(self) -> list[str]:
-        """The classes that may stand for no label: the hub's -1 beside 0, 1 and 2, and SNLI's dash."""
-        signed = [name for name in self.classes if name.startswith(("-", "+"))]
-        is_scale = self.classes in (("-1", "1"), ("-1", "0", "1"))
-        return signed if signed in (["-1"], ["-"]) and not is_scale else []
-
     @cached_property
     def _indices(self) -> dict[str, int]:
         return {_key(name): index for index, name in enumerate(self.classes)}
@@ -93,6 +87,16 @@ def _check_varied(values: Sequence[str | float], first: Cell) -> None:
         raise BadInput(Problem(f"every row has the label '{text}': there is nothing to learn", where))
 
 
+def check_placeholders(cells: Sequence[Cell]) -> None:
+    """Raises BadInput if the only label with a sign is a usual mark for no label, as -1 is beside 0, 1 and 2."""
+    by_key = {_key(cell[0]): cell for cell in reversed(cells)}  # the first cell of each label
+    signed = [key for key in by_key if key.startswith(("-", "+"))]
+    if len(signed) == 1 and signed[0] in NO_LABEL and set(by_key) != {"-1", "1"}:
+        text, where = by_key[signed[0]]
+        hint = "remove those rows; if it is a label, give --kind classes or --kind score"
+        raise BadInput(Problem(f"the label '{text}' may mean that the row has no label", where, hint=hint))
+
+
 def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
     """Tells classes from a score. Raises BadInput for what looks like gaps in the column, or like another column."""
     parsed = {cell: parse_number(cell[0]) for cell in cells}
@@ -121,6 +125,10 @@ def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
         message = f"the labels would be {len(counts):,} classes, most of them with one row"
         hint = "name another column with --label, or give --kind score or --kind classes"
         raise BadInput(Problem(message, cells[0][1], hint=hint))
+    for text, where in cells:
+        if counts[_key(text)] == 1:
+            hint = "correct it if it is misspelt; if it is a class, give --kind classes"
+            raise BadInput(Problem(f"only one row has the label '{text}'", where, hint=hint))
     return "classes"
 
 

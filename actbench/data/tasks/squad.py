@@ -3,7 +3,9 @@
 The test sets are not public, so `evaluation` holds the official development sets.
 """
 
-from collections.abc import Iterator
+import unicodedata
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,13 +22,17 @@ VERSIONS = {"1.1": "squad", "2.0": "squad_v2"}
 OFFICIAL = {"squad": {"train": 87_599, "dev": 10_570}, "squad_v2": {"train": 130_319, "dev": 11_873}}
 OTHER_VERSION = {"squad": "squad_v2", "squad_v2": "plain_text"}  # the subfolder of its shards on the hub
 FORMAT = 'SQuAD\'s format is {"data": [{"paragraphs": [{"context": ..., "qas": [...]}]}]}'
+# The scripts that put no spaces between words, as the Unicode names of their letters begin.
+UNSPACED_SCRIPTS = ("CJK", "HIRAGANA", "KATAKANA", "HALFWIDTH KATAKANA", "THAI", "LAO", "KHMER", "MYANMAR", "TIBETAN")
+TOLERATED_UNSPACED = 0.01  # share of a file's answers. SQuAD's own have a few Chinese names
 
 
 def load_squad(name: str, data: Path | None) -> TaskData[Question]:
     """Reads the task `name` from the folder `data` (train-v1.1.json and dev-v1.1.json), or from the hub for None.
 
     Raises BadInput for an unknown task, a missing or broken file (with the location in it) and a hub that cannot be
-    reached. In `squad`, training questions without an answer are left out and counted in the facts.
+    reached. In `squad`, training questions without an answer are left out and counted in the facts, and development
+    questions without one are refused.
     """
     if name not in TASKS:
         raise BadInput(Problem(f"SQuAD has no task '{name}'", hint=nearest(name, list(TASKS))))
@@ -49,6 +55,10 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
             splits[split] += questions
         split_facts[split] = file_facts(paths)
     if name == "squad":
+        if n_unanswerable := sum(not question.answers for question in splits["dev"]):
+            message = f"{n_unanswerable:,} development questions have no answer, which SQuAD 1.1 cannot score"
+            hint = "name the files train-v2.0.json and dev-v2.0.json and give --version 2.0 (in a study, squad_v2)"
+            raise BadInput(Problem(message, str(data), hint=hint))
         answered = [question for question in splits["train"] if question.answers]
         split_facts["train"]["without_answer"] = len(splits["train"]) - len(answered)
         splits["train"] = answered
@@ -83,7 +93,23 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
         raise bad_file(problems, file)
     if not questions:
         raise BadInput(Problem("the file has no questions", where=str(file)))
+    if _unspaced_share(questions) > TOLERATED_UNSPACED:
+        questions = [replace(question, unspaced=True) for question in questions]
     return questions, file_facts([file])
+
+
+def is_unspaced(character: str) -> bool:
+    """Whether the character is of a script that puts no spaces between words."""
+    return unicodedata.name(character, "").startswith(UNSPACED_SCRIPTS)
+
+
+def _unspaced_share(questions: Sequence[Question]) -> float:
+    """Returns the share of the gold answers that are in such a script."""
+    texts = []
+    for question in questions:
+        texts += [answer.text for answer in question.answers]
+    n_unspaced = sum(any(map(is_unspaced, text)) for text in texts if not text.isascii())
+    return n_unspaced / max(1, len(texts))
 
 
 def _questions(file: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:

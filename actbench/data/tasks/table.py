@@ -6,14 +6,25 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from actbench.config.table import TableSection
 from actbench.data.file_formats import Row, find_columns, parse_rows, read_rows, text_of
 from actbench.data.tasks import glue, probes, squad
-from actbench.data.tasks.base import Example, Task, TaskData, digest, example_of, file_facts, split_files
-from actbench.data.tasks.labels import Cell, Labels, find_labels
+from actbench.data.tasks.base import (
+    HELD_OUT_EVERY,
+    Example,
+    Task,
+    TaskData,
+    digest,
+    example_of,
+    file_facts,
+    split_files,
+)
+from actbench.data.tasks.class_names import stored_class_names, with_class_names
+from actbench.data.tasks.labels import Cell, Labels, check_placeholders, find_labels
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import log
 
@@ -40,7 +51,6 @@ ROW_NUMBERS = ("", "id", "idx", "index", "unnamed0", "indexlevel0")
 
 BUILT_IN = (*glue.TASKS, *probes.TASKS, *squad.TASKS)
 MAX_NAME = 40  # characters, as it is part of a folder's name
-HELD_OUT_EVERY = 5  # without a validation file, every fifth text is held out
 MAX_SHOWN = 10  # classes in a message
 
 
@@ -71,8 +81,14 @@ def load_table(table: TableSection) -> TaskData[Example]:
     """
     files = _files(table)
     text_columns, label_column = choose_columns(files["train"][0], table.text, table.label)
-    rows = {split: _read(paths, text_columns, label_column) for split, paths in files.items()}
-    labels = find_labels([row.label for row in rows["train"]], _plain(label_column), table.kind)
+    by_name = table.kind != "score"
+    rows = {split: _read(paths, text_columns, label_column, by_name=by_name) for split, paths in files.items()}
+    kind = table.kind
+    if kind is None and label_column in stored_class_names(files["train"][0]):
+        kind = "classes"
+    if kind is None:
+        check_placeholders([row.label for row in chain.from_iterable(rows.values())])
+    labels = find_labels([row.label for row in rows["train"]], _plain(label_column), kind)
     splits = {split: _examples(rows[split], labels) for split in rows}
     if "dev" not in splits:
         splits["train"], splits["dev"] = _hold_out(splits["train"], table.data)
@@ -108,15 +124,6 @@ def describe_table(data: TaskData[Example]) -> None:
     texts = " and ".join(f"'{column}'" for column in columns["text"])
     log.info(f"{task.name}: text in {texts}, {label} in '{columns['label']}'")
     log.info(f"{task.name}: {len(data.train):,} training rows; scored on {len(dev):,} rows {source}")
-    rare = [name for index, name in enumerate(task.labels) if counts[index] == 1]
-    if rare:
-        log.warning(f"{task.name}: classes with one row, perhaps misspelt: {', '.join(rare[:MAX_SHOWN])}")
-    for name in labels_of(task, data.facts).placeholders:
-        log.warning(f"{task.name}: '{name}' is learnt as a class; if it means no label, remove its rows")
-    known = {(example.text_a, example.text_b) for example in data.train}
-    n_seen = sum((example.text_a, example.text_b) in known for example in dev)
-    if n_seen:
-        log.warning(f"{task.name}: training rows have the same text as {n_seen:,} of the scored rows")
 
 
 def labels_of(task: Task, facts: Mapping[str, Any]) -> Labels:
@@ -128,7 +135,9 @@ def read_labelled(file: Path, task: Task, facts: Mapping[str, Any]) -> tuple[lis
     """Reads more rows with the columns and labels of a table that a run has learned; also returns facts on them."""
     labels = labels_of(task, facts)
     columns = facts["columns"]
-    examples = _examples(_read([file], columns["text"], columns["label"]), labels)
+    stored_names = stored_class_names(file).get(columns["label"], [])
+    by_name = not set(stored_names).isdisjoint(labels.classes)  # or else the run has learned their numbers
+    examples = _examples(_read([file], columns["text"], columns["label"], by_name=by_name), labels)
     return examples, _facts([file], examples, labels)
 
 
@@ -223,12 +232,14 @@ def _files(table: TableSection) -> dict[str, list[Path]]:
     return {split: paths for split, paths in files.items() if paths}
 
 
-def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str) -> list[LabelledRow]:
+def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str, *, by_name: bool) -> list[LabelledRow]:
+    """Reads the rows. Where a file stores class names, -1 means no label; `by_name` replaces the other numbers."""
+
     def parse(row: Row) -> LabelledRow:
         texts = _texts(text_columns, row)
         label = _label(label_column, row)
-        if not any(texts):  # as in a row of totals
-            raise ValueError(f"no text under {text_columns[0]}")
+        if not all(texts):  # as in a row of totals
+            raise ValueError(f"no text under {text_columns[texts.index('')]}")
         if (texts[0].lower(), label.lower()) == (text_columns[0], label_column):
             raise ValueError("the names of the columns again, as in files that were joined")
         return LabelledRow(texts, (label, row.where))
@@ -236,12 +247,14 @@ def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str)
     rows = []
     for file in files:
         _first_row(file)
-        rows += parse_rows(file, parse)[0]
-    if halves := [row for row in rows if not all(row.texts)]:
-        _, where = halves[0].label
-        column = text_columns[halves[0].texts.index("")]
-        others = f" (and {len(halves) - 1:,} more rows lack a text)" if len(halves) > 1 else ""
-        log.warning(f"{where}: no text under {column}{others}; if it is a row of totals, remove it")
+        names = stored_class_names(file).get(label_column, [])
+        of_file = parse_rows(file, with_class_names(parse, {label_column: names} if by_name else {}))[0]
+        labelled = [row for row in of_file if not names or "-1" in names or row.label[0] != "-1"]
+        if not labelled:
+            raise BadInput(Problem("no row has a label: all have -1", str(file)))
+        if len(labelled) < len(of_file):
+            log.info(f"{file}: {len(of_file) - len(labelled):,} rows have no label (-1), and are left out")
+        rows += labelled
     return rows
 
 

@@ -21,7 +21,9 @@ from actbench.data.tasks.base import TaskData, sample, shuffled
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.kinds import check_pretrained
 from actbench.evaluation.load import WEIGHTS, check_reads_text, recipe_of
+from actbench.evaluation.predict import encode_examples
 from actbench.store import Run, identity_hash
+from actbench.store.schema import MANY_CUT
 from actbench.store.writer import PlannedRun
 from actbench.training.compat import finetuning_folder, turns_clipping_off
 from actbench.training.finetuning.trainable import tunable
@@ -124,14 +126,35 @@ def plan_finetuning(
     recipe_lr = parent.recipe.finetuning.lr
     if recipe_lr is not None and "lr" not in settings.model_fields_set:
         settings = settings.model_copy(update={"lr": recipe_lr})
+    grid = grid or FinetuneGrid()
     plans = []
     swapped = has_swapped_activation(parent)
     for data in tasks:
         learn = trains_coefficients(settings.tune, model, spans=data.task.kind == "spans")
-        for point in (grid or FinetuneGrid()).points(settings, coefficients_learn=learn):
+        of_task = settings if grid.length else _with_room_for_table(settings, parent, data)
+        for point in grid.points(of_task, coefficients_learn=learn):
             decided = with_swap_defaults(point, swapped=swapped, coefficients_learn=learn)
             plans += [FinetunePlan(parent, data, decided, seed, runs, learn) for seed in seeds]
     return plans
+
+
+def _with_room_for_table(settings: FinetuneSettings, parent: Run, data: TaskData) -> FinetuneSettings:
+    """The default length is GLUE's protocol. If it would cut rows of a user's table, the model's context replaces it.
+
+    Raises BadInput if many rows do not fit into that either. A length that the user has set is kept.
+    """
+    if data.facts.get("source") != "table" or "length" in settings.model_fields_set:
+        return settings
+    examples = [*data.train, *data.evaluation["dev"]]
+    context = parent.recipe.finetuning_length
+    cut = encode_examples(parent, settings.model_copy(update={"length": context}), examples).cut
+    if cut.share >= MANY_CUT:
+        message = f"{data.task.name}: {cut.examples:,} of {cut.of_examples:,} rows are longer than the {context} tokens"
+        hint = f"use a model with a longer context, or cut their ends with --set length={context}"
+        raise BadInput(Problem(f"{message} that {parent.id} can read", hint=hint))
+    if min(cut.longest, context) <= settings.length:
+        return settings
+    return settings.model_copy(update={"length": context})
 
 
 def trains_coefficients(mode: str, model: BertSection | GptSection, *, spans: bool) -> bool:

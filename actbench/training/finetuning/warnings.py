@@ -3,7 +3,7 @@
 from actbench.evaluation.load import recipe_of
 from actbench.evaluation.predict import encode_examples
 from actbench.evaluation.task_warnings import report_cuts, warn_of_texts
-from actbench.messages import Once, filtered, log
+from actbench.messages import Once, filtered
 from actbench.training.activation_checks import check_activations
 from actbench.training.finetuning.plan import FinetunePlan
 
@@ -17,7 +17,7 @@ class Warnings:
 
     def __call__(self, plan: FinetunePlan) -> None:
         with filtered(self._once):
-            _warn_of_model(plan)
+            check_activations(recipe_of(plan.parent))
             # The seeds draw other training examples, so their counts differ. Those of the first stand for all.
             key = (plan.parent.id, plan.data.task.name, plan.settings.length)
             if key not in self._examined:
@@ -25,21 +25,9 @@ class Warnings:
                 _warn_of_examples(plan)
 
 
-def _warn_of_model(plan: FinetunePlan) -> None:
-    settings = plan.settings
-    length = plan.parent.recipe.finetuning_length
-    check_activations(recipe_of(plan.parent))
-    if "length" in settings.model_fields_set and settings.length > length:
-        log.warning(f"length is {length}, not {settings.length}: {plan.parent.id} was pre-trained for no more")
-
-
 def _warn_of_examples(plan: FinetunePlan) -> None:
     name = plan.data.task.name
     first_set, examples = next(iter(plan.data.evaluation.items()))
-    if name == "squad":
-        count = sum(not question.answers for question in examples)
-        if count:
-            log.warning(f"{count:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
     train, _ = plan.train_and_selection()
     sets = {"training": train, **plan.data.evaluation}
     encoded = {set_name: encode_examples(plan.parent, plan.settings, rows) for set_name, rows in sets.items()}

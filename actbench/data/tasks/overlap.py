@@ -1,0 +1,72 @@
+"""Keeps the rows that a task is scored on out of its training rows."""
+
+import copy
+import hashlib
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import chain
+from typing import Any
+
+from actbench.data.held_out import HeldOutRows
+from actbench.data.tasks.base import HELD_OUT_EVERY, E, TaskData, digest, shuffled
+from actbench.errors import BadInput, Problem
+from actbench.messages import log
+
+# A complete official training set stays as published if it has at most this share of the scored rows. CoLA's has 1.5%.
+PUBLISHED_OVERLAP = 0.02
+COMPLETE = 0.0025  # the share of an official set's rows by which its releases differ
+
+
+def without_overlap(data: TaskData[E]) -> TaskData[E]:
+    """Returns the task without the training rows whose texts are scored; `data` itself if there are none.
+
+    If all training rows are scored, as when both files are the same, a fifth of them is held out instead.
+    Raises BadInput if that leaves a set empty.
+    """
+    scored = list(chain.from_iterable(data.evaluation.values()))
+    train = _without(data.train, scored)
+    n_shared = len(data.train) - len(train)
+    if n_shared == 0 or (_is_complete(data) and n_shared <= PUBLISHED_OVERLAP * len(scored)):
+        return data
+    name = data.task.name
+    if train:
+        log.info(f"{name}: {n_shared:,} training rows are also scored, so they are left out of training")
+        return _with_splits(data, {"train": train})
+
+    distinct = {example.texts: example for example in data.train}
+    held_out = shuffled(list(distinct.values()), seed=0)[::HELD_OUT_EVERY]
+    train = _without(data.train, held_out)
+    splits = {"train": train} | {split: _without(rows, train) for split, rows in data.evaluation.items()}
+    if not all(splits.values()):
+        message = f"{name}: all {n_shared:,} training rows are also scored, and they are too few to hold some out"
+        raise BadInput(Problem(message, hint="give development rows that are not in the training file"))
+    log.info(f"{name}: all {n_shared:,} training rows are also scored, so a fifth is held out and the rest not scored")
+    return _with_splits(data, splits)
+
+
+def _without(examples: Sequence[E], others: Sequence[E]) -> list[E]:
+    """The examples whose texts are not those of one of the others, whatever their labels."""
+    excluded = HeldOutRows(example.texts for example in others)
+    return [example for example in examples if example.texts not in excluded]
+
+
+def _is_complete(data: TaskData[Any]) -> bool:
+    """Whether the task has as many training rows as the official set."""
+    official = data.facts["splits"]["train"].get("official_rows", 0)
+    return bool(abs(len(data.train) - official) <= COMPLETE * official)
+
+
+def _with_splits(data: TaskData[E], splits: Mapping[str, Sequence[E]]) -> TaskData[E]:
+    """Replaces some splits by a part of their rows. Their hashes change, so that runs on them get new names."""
+    facts = copy.deepcopy(data.facts)
+    for split, examples in splits.items():
+        of_split = facts["splits"][split]
+        of_split["overlapping_rows"] = of_split["rows"] - len(examples)
+        of_split["rows"] = len(examples)
+        content = of_split["examples_sha256"] + digest(examples)  # a table's hash also covers what its labels mean
+        of_split["examples_sha256"] = hashlib.sha256(content.encode()).hexdigest()
+        if len(examples) < of_split.get("official_rows", 0) and split not in facts["subset_splits"]:
+            facts["subset"] = True
+            facts["subset_splits"].append(split)
+    evaluation = {split: splits.get(split, rows) for split, rows in data.evaluation.items()}
+    return replace(data, train=splits["train"], evaluation=evaluation, facts=facts)
