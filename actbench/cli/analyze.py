@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -163,6 +164,8 @@ def _analyze(
         check_text_is_named(options.run, corpus)
     models = _models(options)
     parents = list(models.values())
+    if analysis != "rank" and not corpus:
+        _check_one_corpus(parents)
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.inspection.measurements import BATCH_TOKENS, SEQUENCES, plan_analysis
@@ -218,6 +221,22 @@ def _models(options: AnalysisOptions) -> dict[str, Run]:
         else:
             models[reference] = run
     return models
+
+
+def _check_one_corpus(runs: list[Run]) -> None:
+    """Raises BadInput if the runs' held-out data are from different corpora, so that their rows would not compare."""
+    run_of = {_contents(run.info["data"]["corpus"]): run.id for run in runs if "corpus" in run.info["data"]}
+    if len(run_of) > 1:
+        first, second, *_ = run_of.values()
+        message = f"{first} and {second} were trained on different corpora, so their held-out data differ"
+        raise BadInput(Problem(message, hint="name one text for all with --corpus, or analyse them one by one"))
+
+
+def _contents(corpus: Mapping[str, Any]) -> tuple[object, ...]:
+    """What a recorded corpus consists of, wherever its files lie."""
+    files = frozenset(file["sha256"] for file in corpus.get("files", ()))
+    parts = frozenset(map(_contents, corpus.get("parts", ())))
+    return corpus.get("source"), corpus.get("dataset"), corpus.get("subset"), files, parts
 
 
 def _draw(analysis: Analysis, variants: dict[str, Variant], output: Path) -> list[Path]:

@@ -11,7 +11,6 @@ import numpy as np
 import pandas as pd
 
 from actbench.analysis.cohorts import Variant, cohorts, grouped, named_variants
-from actbench.analysis.labels import labels
 from actbench.analysis.model_curves import REFERENCES, ModelCurves, chosen_slots, distance, shape, whole_row_notes
 from actbench.config.placement import LAYER
 from actbench.report.figures.activations import initial_label, panel_title
@@ -341,7 +340,9 @@ def rank_history_table(history: Sequence[Mapping[str, object]]) -> Table:
 
 def plot_rank_history(history: Sequence[Mapping[str, object]], runs: Sequence[Run], path: Path) -> None:
     """Draws each run's ranks during training, averaged over layers."""
-    label_of = dict(zip([run.id for run in runs], labels(runs), strict=True))
+    label_of = {}
+    for name, variant in named_variants(cohorts(runs)).items():
+        label_of |= {run.id: name for run in (*variant.runs.values(), *variant.repeats)}
     colour_of = colours((label_of[run.id], run.activation) for run in runs)
     ranks = pd.DataFrame(history)
     matrices = sorted(ranks["matrix"].unique(), key=MATRICES.index)
