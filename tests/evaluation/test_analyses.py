@@ -175,10 +175,12 @@ def test_two_folders_of_one_name_are_told_apart(corpus_file, tmp_path):
     assert [run_of[f"{day}/final: swiglu"].recipe.model.d_ff for day in ("may", "june")] == [48, 56]
 
 
-def test_held_out_data_of_two_corpora_do_not_share_a_table(decoder, encoder, tiny_recipe, write, tmp_path):
-    assert len(analyzed(tmp_path, decoder.folder, encoder.folder, "--sequences", 1)["results"]) == 2
+@pytest.mark.slow
+def test_held_out_data_of_two_corpora_do_not_share_a_table(encoder, tiny_recipe, write, tmp_path):
     text = write("".join(f"Line {n} of a long book.\n" for n in range(4000)), "book.txt")
-    other = train(tiny_recipe("gpt", corpus={"files": [str(text)]}, budget={"steps": 1}))
-    assert "different corpora" in command("analyze", "similarity", decoder.folder, other.folder, check=2).stderr
-    rows = analyzed(tmp_path, decoder.folder, other.folder, "--corpus", text, "--sequences", 1)["tables"][0]["rows"]
-    assert {row["activation"].partition(":")[0] for row in rows} >= {other.id, decoder.id}
+    path = tiny_recipe("gpt", budget={"steps": 1})
+    prose, book = train(path), train(path, f"corpus.files=[{text}]")
+    assert len(analyzed(tmp_path, prose.folder, encoder.folder, "--sequences", 1)["results"]) == 2
+    assert "different corpora" in command("analyze", "similarity", prose.folder, book.folder, check=2).stderr
+    results = analyzed(tmp_path, prose.folder, book.folder, "--corpus", text, "--sequences", 1)["results"]
+    assert {result["activation"] for result in results} == {f"{prose.id}: gelu", f"{book.id}: gelu"}
