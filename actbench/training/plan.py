@@ -22,6 +22,7 @@ from actbench.store.schema import DataRecord, HardwareRecord, ModelSize, Origin,
 from actbench.training import compat
 from actbench.training.activation_checks import check_activations, check_copies
 from actbench.training.identity import code_hashes, name_prefix
+from actbench.training.lineage import first_sequence, sequences_read
 from actbench.training.positions import with_stored_positions
 from actbench.training.runtime.hardware import Hardware, choose
 from actbench.training.runtime.loggers import check_installed, enabled_loggers
@@ -89,7 +90,9 @@ class Plan:
         order = self.stream.order
         if not isinstance(order, Mixed):
             return None
-        counts = order.samples_before(steps * self.recipe.batch.sequences)
+        before = order.samples_before(self.stream.first)
+        after = order.samples_before(self.stream.first + steps * self.recipe.batch.sequences)
+        counts = [end - start for start, end in zip(before, after, strict=True)]
         parts: dict[str, PartUse] = {}
         for number, (weight, count, length) in enumerate(zip(self.tokens.weights, counts, order.lengths, strict=True)):
             parts[str(number)] = {"weight": weight, "sequences": count, "epochs": count / length}
@@ -144,6 +147,7 @@ def _plan(recipe: Recipe, runs: Path, shares_code: bool) -> Plan:
     set_facts = {name: text.facts for name, text in texts.items()}
     _warn_of_overlaps(recipe, tokens, set_facts)
     code = code_hashes(recipe)
+    recipe = _with_new_batches(recipe, runs, tokens, set_facts)
     folder = _find_folder(recipe, runs, tokens, set_facts, refusal)
     recipe = with_stored_positions(recipe, folder)
 
@@ -155,7 +159,7 @@ def _plan(recipe: Recipe, runs: Path, shares_code: bool) -> Plan:
     if sequences.order:
         _warn_of_few_scored(len(sequences.validation), recipe, tokens)
     batch_size = recipe.batch.sequences // recipe.batch.accumulate
-    stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order)
+    stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order, first_sequence(recipe))
     sets = {name: _validation_sequences(recipe, tokens, name, text) for name, text in texts.items()}
     return Plan(recipe, tokens, folder, model, hardware, stream, sequences.validation, sets, set_facts, code)
 
@@ -175,6 +179,17 @@ def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str,
             parent_data = parent.info["data"]
     for warning in overlaps(tokens.facts, set_facts, parent_data):
         log.warning(warning)
+
+
+def _with_new_batches(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> Recipe:
+    """Further training continues after the sequences that its parent has read, if it has the same order."""
+    n_read = sequences_read(recipe, tokens.facts, runs)
+    if recipe.start is None or n_read <= first_sequence(recipe):
+        return recipe
+    stored = compat.folder_of(recipe, runs, tokens, set_facts)
+    if Run(stored).manifest is None and RunWriter(stored).checkpoint.exists():  # it resumes as it has begun
+        return recipe
+    return recipe.model_copy(update={"start": recipe.start.model_copy(update={"skipped_sequences": n_read})})
 
 
 def _find_folder(
