@@ -41,9 +41,10 @@ from actbench.store.writer import PlannedRun
 from actbench.training.activation_record import coefficients, sample_inputs, write_activations
 from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.hf.conversion import Weights
-from actbench.training.hf.pretrained import Checkpoint, open_checkpoint
+from actbench.training.hf.pretrained import COPIES, Checkpoint, open_checkpoint
 from actbench.training.identity import Identity, import_identity
 from actbench.training.plan import RunFacts, model_size, write_description
+from actbench.training.runtime.footprint import check_weights_fit
 from actbench.training.runtime.hardware import Hardware, choose
 
 PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
@@ -162,20 +163,22 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     """Plans to import the checkpoint that a recipe names.
 
     Raises BadInput if the recipe contradicts the checkpoint, or has settings that would change only the run's identity:
-    a checkpoint is the same model for every seed.
+    a checkpoint is the same model for every seed. Raises it too if the model does not fit this machine's memory.
     """
     assert isinstance(recipe.corpus, CheckpointCorpus)
     checkpoint = open_checkpoint(recipe.corpus.checkpoint)
     original = recipe_from(checkpoint_source(checkpoint))
     if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
         raise BadInput(problems)
+    model = model_size(recipe, checkpoint.architecture.vocab_size)
+    is_swapped = placement(recipe.model) != placement(original.model)  # then the original is built too, to compare
+    check_weights_fit(model["parameters"], checkpoint.reference, COPIES + 1 if is_swapped else COPIES)
     checkpoint.check_is_as_configured()
     origin = checkpoint.facts()
     tokenizer = checkpoint.tokenizer()
     normalizer = json.loads(tokenizer.to_str())["normalizer"]
     unusual = {} if normalizer == _usual_normalizer(checkpoint.vocabulary) else {"normalizer": normalizer}
     identity = import_identity(recipe, origin["sha256"], unusual_tokens(tokenizer), unusual)
-    model = model_size(recipe, checkpoint.architecture.vocab_size)
     hardware = choose(recipe.hardware, recipe.model.d_model)
     return ImportPlan(recipe, original, checkpoint, origin, identity, runs, model, hardware)
 

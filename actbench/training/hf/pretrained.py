@@ -39,6 +39,7 @@ from actbench.training.hf.conversion import (
     read_config,
     write_config,
 )
+from actbench.training.runtime.footprint import check_weights_fit
 
 if TYPE_CHECKING:
     from tokenizers import Tokenizer
@@ -81,6 +82,7 @@ AS_BERT = {
     },
 }
 OLD_NORMS = {r"LayerNorm\.gamma$": "LayerNorm.weight", r"LayerNorm\.beta$": "LayerNorm.bias"}
+COPIES = 2  # of the weights while they are imported: as they are read, and in the model
 TYPES = "bert.embeddings.token_type_embeddings.weight"
 OF_A_LAYER = re.compile(r"\b(?:layer|layers|h)\.(\d+)\.")
 CONSTANTS = (".attn.bias", ".attn.masked_bias", ".inv_freq")  # older checkpoints store masks and rotary frequencies
@@ -278,6 +280,10 @@ class Checkpoint:
                 raise BadInput(Problem(f"{name} has non-finite values", path))
         return from_transformers(weights, layout_of(architecture.model), architecture.model["n_layers"])
 
+    def count_parameters(self) -> int:
+        """The size of the model in config.json. Nothing is allocated, and no weight file is read."""
+        return sum(parameter.numel() for parameter in self._skeleton().parameters())
+
     def _skeleton(self) -> Any:
         """The model of `transformers` on the meta device. It says which weights there are, and which are tied."""
         import torch
@@ -374,8 +380,8 @@ def _clean_copies(files: Iterable[Path]) -> Iterator[Path]:
 def open_checkpoint(reference: str) -> Checkpoint:
     """The checkpoint in a folder, or the hub's ID or ID@REVISION; its files are downloaded once.
 
-    Raises BadInput when there is none, when its model is not supported (before the weights are downloaded), and when
-    the hub cannot be reached.
+    Raises BadInput when there is none, when the hub cannot be reached, and, before any weights are downloaded, when
+    the model is not supported or too large for this machine's memory.
     """
     folder = user_path(reference)
     if folder.is_dir():
@@ -409,7 +415,9 @@ def _from_hub(name: str, revision: str | None) -> Checkpoint:
         return checkpoint
     names = {sibling.rfilename for sibling in siblings}
     first = next((file for file in WEIGHTS if file in names), WEIGHTS[0])
-    if not (checkpoint.folder / first).exists() and not HF_HUB_DISABLE_PROGRESS_BARS:
-        enable_progress_bars()
+    if not (checkpoint.folder / first).exists():
+        check_weights_fit(checkpoint.count_parameters(), name, COPIES)
+        if not HF_HUB_DISABLE_PROGRESS_BARS:
+            enable_progress_bars()
     stem, _, ending = first.removesuffix(".index.json").rpartition(".")
     return download(first, *([f"{stem}-*.{ending}"] if first.endswith(".json") else []))

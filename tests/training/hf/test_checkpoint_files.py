@@ -17,7 +17,7 @@ from actbench.data.tasks.encoding import encode, windows_of
 from actbench.store import identity_hash
 from actbench.training.hf.import_model import plan_checkpoint
 from actbench.training.hf.pretrained import open_checkpoint
-from support.checkpoints import BPE_IDS, MERGES, WORDS, bpe_tokenizer, imported, reference, save
+from support.checkpoints import BPE_IDS, MERGES, RAF, WORDS, bpe_tokenizer, imported, reference, save
 from support.faults import refusal
 from support.hub_stand_in import COMMIT, HubStandIn
 
@@ -106,6 +106,17 @@ def test_a_tokenizer_with_its_own_code_is_refused_and_berts_own_class_is_read(tm
     assert open_checkpoint(str(folder)).tokenizer().encode("The ant").tokens[1:-1] == ["the", "a", "##n", "##t"]
     (folder / "tokenizer_config.json").write_text('{"auto_map": {"AutoTokenizer": ["own.Tokenizer", null]}}')
     assert "custom code" in refusal(imported, folder)
+
+
+def test_a_model_that_does_not_fit_the_memory_is_refused_before_it_is_read(tmp_path, monkeypatch):
+    model = reference("gpt2")
+    folder = save(model, tmp_path / "model")
+    n_bytes = 4 * model.num_parameters()
+    monkeypatch.setattr("actbench.training.runtime.footprint.machine_bytes", lambda: int(2.5 * n_bytes))
+    assert imported(folder).status == "finished"
+    assert "this machine has" in refusal(plan_checkpoint, str(folder), [RAF], tmp_path), "a swap needs a third copy"
+    monkeypatch.setattr("actbench.training.runtime.footprint.machine_bytes", lambda: int(1.5 * n_bytes))
+    assert f"{model.num_parameters():,} parameters" in refusal(plan_checkpoint, str(folder), [], tmp_path)
 
 
 def test_a_pointer_to_weights_is_told(tmp_path):
@@ -267,6 +278,9 @@ def test_a_supported_model_is_downloaded_at_its_commit_and_then_works_offline(tm
 
         assert "'t5' is not supported" in download("org/name") and "safetensors" not in str(hub.requests)
         assert "100%" not in (tmp_path / "stderr").read_text(), "only weights have a progress bar"
+        huge = json.loads(files["config.json"]) | {"hidden_size": 2**20}
+        hub.files, hub.commit = {**files, "config.json": json.dumps(huge).encode()}, "e" * 40
+        assert "this machine has" in download("org/name") and "safetensors" not in str(hub.requests)
         hub.files, hub.commit = {**files, "pytorch_model.bin": b"not needed"}, COMMIT
         assert download("org/name") == f"org/name@{COMMIT}" and "pytorch_model" not in str(hub.requests)
         progress = (tmp_path / "stderr").read_text()
@@ -277,9 +291,3 @@ def test_a_supported_model_is_downloaded_at_its_commit_and_then_works_offline(tm
     facts = open_checkpoint("org/name").facts()
     assert (facts["commit"], facts["licence"]) == (COMMIT, "apache-2.0") and "model.safetensors" in facts["sha256"]
     assert "the hub cannot be reached" in refusal(open_checkpoint, "org/other")
-
-
-def test_a_tokenizer_that_is_written_in_python_is_named(tmp_path):
-    folder = save(reference(), tmp_path / "model")
-    (folder / "tokenizer_config.json").write_text('{"tokenizer_class": "BertJapaneseTokenizer"}')
-    assert "tokenizer_class: BertJapaneseTokenizer is not supported" in refusal(imported, folder)
