@@ -46,9 +46,16 @@ def check_activations(recipe: Recipe) -> None:
 
 def check_comparable(model: BertSection | GptSection) -> None:
     """Raises BadInput if a user's activation fails one of the checks that `try` makes. They are for studies too."""
-    for name, (_, spec) in _users_activations(model).items():
+    for name, (slot, _) in _users_activations(model).items():
         if not name.startswith("actbench."):  # the shipped studies' controls
-            check_for_comparison(name, spec.options, name)
+            cls: type = get(name)
+            _check_comparable(model, slot, cls)
+
+
+@lru_cache  # as `_faults`
+def _check_comparable(model: BertSection | GptSection, slot: str, cls: type) -> None:
+    spec = placement(model)[slot]
+    check_for_comparison(spec.name, spec.options, spec.name)
 
 
 def _users_activations(model: BertSection | GptSection) -> dict[str, tuple[str, ActivationSpec]]:
