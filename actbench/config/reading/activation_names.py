@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from actbench.activations.notation import name_and_options
+from actbench.activations.notation import name_and_options, prefer_built_in
 from actbench.config.reading.yaml_source import Source, children
 from actbench.errors import BadInput
 
@@ -44,7 +44,7 @@ def with_plain_names(source: Source) -> Source:
             name, options = name_and_options(spec["name"], others)
         except BadInput as error:
             raise BadInput(replace(error.problems[0], where=place, key=f"{key}.name")) from None
-        spec.update(name=name, **options)
+        spec.update(name=prefer_built_in(name, options), **options)
         for option in options.keys() - others.keys():
             source.places.setdefault(f"{key}.{option}", place)
     return source
