@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from statistics import fmean
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -59,9 +59,12 @@ def transfer(
     plans = [plan_transfer(parent, task, data, runs) for parent in parents]
     results, rows = [], []
     for test in evaluate(plans):
-        counts = {key: value for key, value in test.info["data"].items() if key in ("without_label", "without_answer")}
+        keys = ("without_label", "without_answer", "trained_rows")
+        counts = {key: value for key, value in test.info["data"].items() if key in keys}
         results.append(_facts(test) | counts)
         examples = f"{test.summary['examples']:,}"
+        if counts.get("trained_rows"):
+            examples += f" ({counts['trained_rows']:,} in training)"
         for metric, value in test.scores["test"].items():
             rows.append([test.info["parent"], test.summary["task"], metric, f"{value:.4f}", examples])
     _print(results, ("run", "task", "metric", "score", "examples"), rows, as_json)
@@ -160,14 +163,41 @@ def perplexity(
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.perplexity import plan_perplexities
+    from actbench.evaluation.text import Text
 
     plans = plan_perplexities(parents, corpus, runs, literal_end_of_text, length)
-    keys = ("run", "evaluation", *PERPLEXITY[1:])
+    keys = ("run", "evaluation", *PERPLEXITY[1:], "trained_share", "unknown_share", "tokenizer_drops")
+    measured = {plan.folder: plan.parent for plan in plans}
     results = []
     for done in evaluate(plans):
         facts = {"length": done.recipe.batch.length, **_facts(done)}  # a result that does not say has that of training
+        if facts.get("trained_share") is None:  # the training data may be at hand now
+            text = Text(measured[done.folder], tuple(corpus or ()), literal_end_of_text)
+            facts["trained_share"] = text.trained_share()
         results.append({key: facts.get(key) for key in keys})
-    _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)
+    _print(results, PERPLEXITY, [_perplexity_row(result) for result in results], as_json)
+    if not as_json:
+        for result in results:
+            _print_why_no_bits(result["run"], result["tokenizer_drops"])
+
+
+def _perplexity_row(result: dict[str, Any]) -> list[str]:
+    """Returns a result's cells. The text's cell says if it is training data, or unknown to the tokenizer."""
+    from actbench.data.held_out import TOLERATED_SHARE
+    from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN
+
+    cells = {key: readable(key, result[key]) for key in PERPLEXITY}
+    if (result["trained_share"] or 0) > TOLERATED_SHARE:
+        cells["text"] += f" ({result['trained_share']:.0%} training data)"
+    if (result["unknown_share"] or 0) > TOLERATED_UNKNOWN:
+        cells["text"] += f" ({result['unknown_share']:.0%} unknown to the tokenizer)"
+    return list(cells.values())
+
+
+def _print_why_no_bits(model: object, lost: Any) -> None:
+    if lost:
+        note = f"The tokenizer of {model} drops {join(lost)}, so there are no bits per byte."
+        print("\n".join(wrapped(note, terminal_width())))
 
 
 def _fine_tuned(references: list[str], folder: Path) -> list[Run]:
@@ -227,12 +257,17 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
         notes.append("Items that are longer than the model's context are cut at their start.")
     for note in notes:
         print("\n".join(wrapped(note, terminal_width())))
+    for model, lost in {run.info["parent"]: run.summary.get("tokenizer_drops") for run in finished}.items():
+        _print_why_no_bits(model, lost)
 
 
 def _zero_shot_rows(evaluation: Run) -> list[list[str]]:
     """Returns a row for each metric."""
+    from actbench.report.tables.scores import task_marks
+
     summary = evaluation.summary
-    task = f"{summary['task']} (subset)" if evaluation.info["data"]["subset"] else summary["task"]
+    marks = task_marks(evaluation)
+    task = f"{summary['task']} ({', '.join(marks)})" if marks else summary["task"]
     task += CONSTANT if evaluation.answers_constantly else ""
     metrics: dict[str, object] = dict(summary["scores"])
     errors = dict(summary["standard_errors"])

@@ -3,32 +3,30 @@
 Only hashes of the held-out data are kept in memory, and the training data streams past them. Texts are compared without
 their white space and case, so a copy is found however its lines are wrapped.
 
-- `HeldOutRows` finds whole copies: of a task's examples, or of a corpus' documents.
-- `HeldOutPassages` finds copies inside longer texts or token files, like the n-gram checks for test-set contamination.
+- `HeldOutRows` finds copies of a task's examples.
+- `HeldOutText` finds copies of a corpus' documents, also inside longer texts, by their n-grams.
 """
 
 import hashlib
 import string
 from array import array
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Self
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
 
 import numpy as np
 
-NGRAM = 32  # bytes of text (about seven words) or tokens; a power of two
-PASSAGE = 32  # consecutive n-grams of a document that are judged together
-BOILERPLATE = 10  # an n-gram that is in the training data more often, as a licence or a footer is, is no sign of a copy
-TOLERATED_SHARE = 0.005  # of the held-out data. Unrelated documents share this much in quotations and stock phrases
+NGRAM = 128  # bytes without white space: about 28 words, which two texts do not share by chance. A power of two
+TOLERATED_SHARE = 0.02  # of a held-out text. Unrelated documents share some quotations and stock phrases
+BOILERPLATE = 10  # an n-gram that a corpus has more often is typical of it, as a licence or a footer is
 
-_HASHED_AT_ONCE = 1 << 15  # bytes or tokens, whose hashes fit into the processor's cache
+_WORD = 8  # bytes that are hashed as one number
+_HASHED_AT_ONCE = 1 << 15  # bytes, whose hashes fit into the processor's cache
 _MULTIPLIER = 0x9E3779B97F4A7C15
+_WEIGHTS = np.uint64(_MULTIPLIER) ** np.arange(NGRAM // _WORD, 0, -1, dtype=np.uint64)
 _WHITE_SPACE = string.whitespace.encode()
-_IS_WHITE_SPACE = np.isin(np.arange(256), list(_WHITE_SPACE))
 
-
-def normalise(text: str) -> bytes:
-    """Returns the text in UTF-8, without ASCII white space and with ASCII letters in lower case."""
-    return text.encode().lower().translate(None, _WHITE_SPACE)
+Documents = Iterable[Iterable[str]]  # each in blocks, so that a long one need not be in memory as a whole
 
 
 class HeldOutRows:
@@ -40,113 +38,189 @@ class HeldOutRows:
     """
 
     def __init__(self, rows: Iterable[Sequence[str]]):
-        self._hashes = {_row_hash(row) for row in rows}
+        self._hashes = {row_hash(row) for row in rows}
 
     def __contains__(self, row: Sequence[str]) -> bool:
-        return _row_hash(row) in self._hashes
+        return row_hash(row) in self._hashes
 
 
-def _row_hash(row: Sequence[str]) -> bytes:
-    # Unlike `normalise`, this keeps words apart: in a short text, "1 23" and "12 3" differ.
+def row_hash(row: Sequence[str]) -> bytes:
+    """Returns 16 bytes that rows have in common if they differ only in case and spacing."""
+    # Unlike `_normalised`, this keeps words apart: in a short text, "1 23" and "12 3" differ.
     fields = [" ".join(field.casefold().split()) for field in row]
     return hashlib.blake2b("\n".join(fields).encode(), digest_size=16).digest()
 
 
-class HeldOutPassages:
-    """The passages of held-out documents, and which of them the training data has.
+class HeldOutText:
+    """Held-out documents, and which parts of them were found in training data.
 
-    Documents and training data are given as blocks: all of them texts, or all 1-D arrays of token ids. Each document is
-    cut into n-grams that do not overlap, and those are looked for at every position of the training data. A passage
-    counts as copied if at least half of its n-grams are found.
+    Each document is cut into n-grams, and those are looked for at every position of the training data. Documents that
+    are shorter than an n-gram are found as whole documents, or where they follow one another in the same order.
     """
 
-    def __init__(self, documents: Iterable[Iterable[str | np.ndarray]]):
-        hashes, passage_sizes = _index(documents)
-        order = hashes.argsort()
-        self._hashes = hashes[order]
-        self._passage_sizes = passage_sizes  # in n-grams
-        self._passage_of = np.repeat(np.arange(len(passage_sizes), dtype=np.uint32), passage_sizes)[order]
-        self._is_copied = np.zeros(len(hashes), bool)
+    def __init__(self, documents: Documents):
+        hashes = array("Q")
+        spans = array("q")  # of each long document: its first n-gram, and the one after its last
+        self._short_bytes: Counter[int] = Counter()  # by the hash of a short document
+        self._n_bytes = 0
+        joined = b""  # short documents that do not fill an n-gram yet
+        for blocks in documents:
+            first = len(hashes)
+            rest = end = b""
+            for text in map(_normalised, blocks):
+                self._n_bytes += len(text)
+                rest = _append_hashes(hashes, rest + text)
+                end = (end + text[-NGRAM:])[-NGRAM:]
+            if len(end) < NGRAM:
+                self._short_bytes[hash(end)] += len(end)
+                joined = _append_hashes(hashes, joined + end)
+                continue
+            if rest:  # the last n-gram overlaps the one before it, so that every byte is in one
+                _append_hashes(hashes, end)
+            spans.extend((first, len(hashes)))
+
+        self._spans = np.frombuffer(spans, np.int64).reshape(-1, 2)
+        self._hashes, self._in_order = np.unique(np.frombuffer(hashes, np.uint64), return_inverse=True)
+        self._is_found = np.zeros(len(self._hashes), bool)
+        self._found_short: set[int] = set()
         # A table of the hashes' first bits rules out most positions, several times as fast as a binary search does.
-        n_bits = max(20, (8 * len(hashes)).bit_length())
+        n_bits = max(20, (16 * len(self._hashes)).bit_length())
         self._shift = np.uint64(64 - n_bits)
         self._may_be_known = np.zeros(1 << n_bits, bool)
         self._may_be_known[self._hashes >> self._shift] = True
 
-    def search(self, training_data: Iterable[str | np.ndarray]) -> Self:
-        """Reads the training data once, and marks the passages that it has in the place of an earlier search's."""
+    def search(self, training: Documents, *, ignore_boilerplate: bool = False) -> float:
+        """Reads the training documents once, and returns the share of the held-out text that they have.
+
+        `ignore_boilerplate` suits a random split of one corpus, whose further documents would have that text too.
+        """
         counts = np.zeros(len(self._hashes), np.int64)
-        for chunk in _overlapping_chunks(training_data):
+        self._found_short = set()
+        for chunk in _overlapping_chunks(self._noting_short(training)):
             _, ngrams = self._matches(chunk)
             np.add.at(counts, ngrams, 1)
-        counts = counts[np.searchsorted(self._hashes, self._hashes)]  # the first of equal n-grams has their count
-
-        is_evidence = (counts > 0) & (counts <= BOILERPLATE)
-        n_found = np.bincount(self._passage_of[is_evidence], minlength=len(self._passage_sizes))
-        is_copied_passage = (2 * n_found >= self._passage_sizes) & (n_found > 1)
-        self._is_copied = is_copied_passage[self._passage_of]
-        return self
+        self._is_found = counts > 0
+        if ignore_boilerplate:
+            self._is_found &= counts <= BOILERPLATE
+        of_ngrams = self._is_found[self._in_order].sum() / max(1, len(self._in_order))
+        of_short = sum(self._short_bytes[key] for key in self._found_short) / max(1, self._n_bytes)
+        return float(max(of_ngrams, of_short))
 
     @property
-    def copied_share(self) -> float:
-        """The share of the held-out data that is in copied passages; 0 if it is no more than TOLERATED_SHARE."""
-        share = self._is_copied.sum() / max(1, len(self._is_copied))
-        return float(share) if share > TOLERATED_SHARE else 0.0
+    def n_copied_documents(self) -> int:
+        """The number of documents, of at least an n-gram, that the last search found whole."""
+        n_missing_before = np.append(0, np.cumsum(~self._is_found[self._in_order]))
+        first, last = n_missing_before[self._spans].T
+        return int((first == last).sum())
 
-    def _matches(self, chunk: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    def removed_from(self, read: Callable[[], Documents]) -> Iterator[Iterator[str]]:
+        """Yields the training documents without the held-out text that the last search found.
+
+        `read` is called twice: a copy may go on in the next document, so one reader has to run ahead.
+        """
+        coverage = self._coverage(map(_normalised, chain.from_iterable(read())))
+        flags = bytearray()
+
+        def cleaned(block: str) -> str:
+            text = _normalised(block)
+            while len(flags) < len(text):
+                flags.extend(next(coverage))
+            is_copied = flags[: len(text)]
+            del flags[: len(text)]
+            if hash(text) in self._found_short:
+                return ""
+            return _without(block, np.frombuffer(is_copied, bool)) if True in is_copied else block
+
+        for blocks in read():
+            cleaned_blocks = map(cleaned, blocks)
+            yield cleaned_blocks
+            for _ in cleaned_blocks:  # blocks that the caller has skipped have flags too
+                pass
+
+    def _coverage(self, texts: Iterable[bytes]) -> Iterator[bytes]:
+        """Yields a flag for each byte of the joined texts: whether it is in an n-gram that the last search found."""
+        is_carried = np.zeros(NGRAM - 1, bool)  # of the bytes that a chunk shares with the one before it
+        for chunk in _overlapping_chunks(texts):
+            positions, ngrams = self._matches(chunk)
+            starts = positions[self._is_found[ngrams]]
+            # The running sum of these steps is the number of n-grams that cover a byte.
+            steps = np.zeros(len(chunk) + 1, np.int64)
+            steps[starts] += 1
+            steps[starts + NGRAM] -= 1
+            is_covered = steps.cumsum()[:-1] > 0
+            is_covered[: NGRAM - 1] |= is_carried
+            is_carried = is_covered[1 - NGRAM :]
+            yield is_covered[: 1 - NGRAM].tobytes()
+        yield is_carried.tobytes()
+
+    def _noting_short(self, documents: Documents) -> Iterator[bytes]:
+        """Yields the normalised blocks, and notes the short held-out documents that come by."""
+        for blocks in documents:
+            beginning = b""
+            for text in map(_normalised, blocks):
+                beginning = (beginning + text[:NGRAM])[:NGRAM]
+                yield text
+            if hash(beginning) in self._short_bytes:
+                self._found_short.add(hash(beginning))
+
+    def _matches(self, text: bytes) -> tuple[np.ndarray, np.ndarray]:
         """Returns the positions at which a held-out n-gram begins, and the index of each in the sorted hashes."""
-        hashes = _ngram_hashes(chunk)
+        hashes = _hashes_at_every_position(text)
         positions = np.flatnonzero(self._may_be_known.take((hashes >> self._shift).view(np.int64)))
         candidates = hashes[positions]
-        ngrams = np.searchsorted(self._hashes, candidates).clip(max=len(self._hashes) - 1)
+        ngrams = np.searchsorted(self._hashes, candidates) % max(1, len(self._hashes))
         is_match = self._hashes[ngrams] == candidates
         return positions[is_match], ngrams[is_match]
 
 
-def _units(block: str | np.ndarray) -> np.ndarray:
-    """Returns what n-grams are made of: a text's normalised bytes, or the token ids."""
-    return np.frombuffer(normalise(block), np.uint8) if isinstance(block, str) else block
+def _normalised(text: str) -> bytes:
+    """Returns the text in UTF-8, without ASCII white space and with ASCII letters in lower case."""
+    return text.encode().lower().translate(None, _WHITE_SPACE)
 
 
-def _index(documents: Iterable[Iterable[str | np.ndarray]]) -> tuple[np.ndarray, np.ndarray]:
-    """Returns the hashes of the documents' n-grams in order, and the number of n-grams in each passage."""
-    weights = _MULTIPLIER ** np.arange(NGRAM, 0, -1, dtype=np.uint64)
-    hashes = array("Q")
-    passage_sizes = array("q")
-    for blocks in documents:
-        first = len(hashes)
-        for units in map(_units, blocks):
-            ngrams = units[: len(units) - len(units) % NGRAM].reshape(-1, NGRAM)
-            hashes.frombytes((ngrams.astype(np.uint64) @ weights).tobytes())
-        n_ngrams = len(hashes) - first
-        # The last passage takes the rest. As a passage of its own, the last line of a long text could count as a copy.
-        n_full = max(0, n_ngrams // PASSAGE - 1)
-        passage_sizes.extend([PASSAGE] * n_full + [n_ngrams - PASSAGE * n_full])
-    return np.frombuffer(hashes, np.uint64), np.frombuffer(passage_sizes, np.int64)
+def _without(block: str, is_copied: np.ndarray) -> str:
+    """Removes the flagged bytes of the normalised block from the block, and the white space between them."""
+    data = np.frombuffer(block.encode(), np.uint8)
+    place_in_data = np.flatnonzero(~np.isin(data, list(_WHITE_SPACE)))
+    edges = np.flatnonzero(np.diff(is_copied, prepend=False, append=False))
+    is_kept = np.ones(len(data), bool)
+    for first, after_last in edges.reshape(-1, 2):
+        is_kept[place_in_data[first] : place_in_data[after_last - 1] + 1] = False
+    return data[is_kept].tobytes().decode(errors="ignore")  # an n-gram may end inside a character
 
 
-def _ngram_hashes(units: np.ndarray) -> np.ndarray:
-    """Returns the hash of the n-gram at each position: the polynomial of `_index`, computed by doubling the length."""
-    hashes = units.astype(np.uint64) * np.uint64(_MULTIPLIER)
-    length = 1
+def _append_hashes(hashes: "array[int]", text: bytes) -> bytes:
+    """Appends the polynomial hash of each NGRAM bytes of the text, and returns the bytes that are left over."""
+    n_whole = len(text) - len(text) % NGRAM
+    if n_whole:
+        words = np.frombuffer(text[:n_whole], "<u8").reshape(-1, NGRAM // _WORD)
+        hashes.frombytes((_mixed(words) @ _WEIGHTS).tobytes())
+    return text[n_whole:]
+
+
+def _hashes_at_every_position(text: bytes) -> np.ndarray:
+    """Returns the hash of the n-gram that begins at each byte. Each round doubles the length that is hashed."""
+    words = np.ndarray(len(text) - _WORD + 1, "<u8", text, strides=(1,)).copy()
+    hashes = _mixed(words) * np.uint64(_MULTIPLIER)
+    length = _WORD
     while length < NGRAM:
-        hashes = hashes[:-length] * np.uint64(pow(_MULTIPLIER, length, 2**64)) + hashes[length:]
+        hashes = hashes[:-length] * np.uint64(pow(_MULTIPLIER, length // _WORD, 2**64)) + hashes[length:]
         length *= 2
     return hashes
 
 
-def _overlapping_chunks(blocks: Iterable[str | np.ndarray]) -> Iterator[np.ndarray]:
-    """Joins short blocks and divides long ones. Every n-gram of the joined blocks is in exactly one chunk."""
-    pending: list[np.ndarray] = []
-    n_pending = 0
-    for units in map(_units, blocks):
-        for start in range(0, len(units), _HASHED_AT_ONCE):
-            pending.append(units[start : start + _HASHED_AT_ONCE])
-            n_pending += len(pending[-1])
-            if n_pending >= _HASHED_AT_ONCE:
-                chunk = np.concatenate(pending)
-                yield chunk
-                pending = [chunk[1 - NGRAM :]]
-                n_pending = NGRAM - 1
-    if n_pending >= NGRAM:
-        yield np.concatenate(pending)
+def _mixed(words: np.ndarray) -> np.ndarray:
+    """A product carries bits only upwards, so without this a word's last byte would reach only 8 bits of a hash."""
+    return words ^ (words >> np.uint64(29))
+
+
+def _overlapping_chunks(texts: Iterable[bytes]) -> Iterator[bytes]:
+    """Joins short texts and divides long ones. Every n-gram of the joined texts is in exactly one chunk."""
+    pending = bytearray()
+    for text in texts:
+        pending += text
+        while len(pending) >= _HASHED_AT_ONCE:
+            yield bytes(pending[:_HASHED_AT_ONCE])
+            del pending[: _HASHED_AT_ONCE - NGRAM + 1]
+    if len(pending) >= NGRAM:
+        yield bytes(pending)

@@ -10,7 +10,8 @@ from typing import Any
 
 from actbench.config.corpus import HubCorpus
 from actbench.data import cache
-from actbench.data.corpus.end_marks import split_text
+from actbench.data.corpus.end_marks import split_blocks, split_text
+from actbench.data.corpus.line_rows import as_lines, blank_line
 from actbench.data.corpus.source import Document, Source, row_text
 from actbench.data.tokens.special_tokens import NAMED_IN, NUMBERED_IN
 from actbench.errors import BadInput, Problem, RunFailed, first_line
@@ -122,6 +123,10 @@ def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: A
     n_read, state, was_streamed = position or (0, None, False)
     try:
         rows, is_streamed = _rows(corpus, commit)
+        if position is None and (blank := blank_line(_texts(corpus, rows))):
+            for blocks in split_blocks(as_lines(_texts(corpus, rows), blank), marks):
+                yield Document(_reporting_errors(corpus, blocks), None)  # reading cannot resume inside a text
+            return
         # A stream and a local copy have incompatible states, so after a switch the rows are read again and skipped.
         # `rows.skip` would give them a third kind of state.
         n_skipped = 0 if is_streamed == was_streamed else n_read
@@ -143,6 +148,24 @@ def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: A
         if n_read and _class_names(error) & _LOST:
             message = f"the connection was lost after {n_read:,} rows: {first_line(error)}"
             raise RunFailed(f"{corpus.dataset}: {message} (the same command resumes from there)") from error
+        raise _unusable(corpus, error) from error
+
+
+def _texts(corpus: HubCorpus, rows: Any) -> Iterator[str]:
+    """Yields the texts of the rows in use, from the first one."""
+    for number, row in enumerate(islice(rows, corpus.max_documents), start=1):
+        text = row_text(row, corpus.text_field, f"{corpus.dataset}: row {number}")
+        if text is not None:
+            yield text
+
+
+def _reporting_errors(corpus: HubCorpus, blocks: Iterator[str]) -> Iterator[str]:
+    """Yields blocks that are downloaded as they are read. Raises BadInput if that fails."""
+    try:
+        yield from blocks
+    except BadInput:
+        raise
+    except Exception as error:
         raise _unusable(corpus, error) from error
 
 
@@ -175,6 +198,10 @@ def _unusable(corpus: HubCorpus, error: Exception) -> BadInput:
 def unusable(error: Exception, where: str, revision: str | None, key: str, hint: str) -> BadInput:
     """Returns the message for any error of the hub's client, an Unreachable where there is no connection."""
     names = _class_names(error)
+    # This is a kind of RepositoryNotFoundError, and the libraries wrap it in errors of their own.
+    if "GatedRepoError" in names | _class_names(error.__cause__):
+        hint = "ask for access on its page on the hub, then set HF_TOKEN or run: hf auth login"
+        return BadInput(Problem("is gated", where, key, hint))
     if names & {"RepositoryNotFoundError", "DatasetNotFoundError"}:
         return BadInput(Problem("not found on the hub, or private", where, key, hint))
     if "RevisionNotFoundError" in names:
@@ -185,5 +212,5 @@ def unusable(error: Exception, where: str, revision: str | None, key: str, hint:
     return BadInput(Problem(f"cannot be read: {first_line(error)}", where, key, hint))
 
 
-def _class_names(error: Exception) -> set[str]:
+def _class_names(error: BaseException | None) -> set[str]:
     return {cls.__name__ for cls in type(error).__mro__}

@@ -53,7 +53,7 @@ class Evaluation(PlannedRun):
     """A measurement of a finished run, by a function that takes its model.
 
     The result depends only on `identity` and the parent's files in `reads`; evaluations that agree on both share one
-    run in the folder `runs`. `record` goes into that run's run.json. `warn` is called for a reused result too.
+    run in the folder `runs`. `record` goes into that run's run.json.
     """
 
     parent: Run
@@ -63,7 +63,6 @@ class Evaluation(PlannedRun):
     record: EvaluationFacts
     measure: Callable[[Any], Result]
     reads: tuple[str, ...] = (WEIGHTS, TOKENIZER)
-    warn: Callable[[], None] = lambda: None
 
     @cached_property
     def folder(self) -> Path:
@@ -82,7 +81,6 @@ def evaluate(evaluations: Iterable[Evaluation]) -> Iterator[Run]:
     errors: list[Exception] = []
     for evaluation in evaluations:
         try:
-            evaluation.warn()
             yield evaluation.write_once(partial(_measure, evaluation, model_of))
         except Interrupted:
             raise

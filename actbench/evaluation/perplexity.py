@@ -11,10 +11,11 @@ from typing import NamedTuple
 import torch
 
 from actbench.data.tokens.batches import Batch, fixed_batches
+from actbench.data.tokens.information_loss import lost_parts, unknown_share
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
-from actbench.evaluation.load import check_pretrained, has_untrained_head
-from actbench.evaluation.text import Text, unscored_bytes, warn_of_unscored_bytes
+from actbench.evaluation.load import TOKENIZER, check_pretrained, has_untrained_head
+from actbench.evaluation.text import Text, load_tokenizer_once, lossy_identity
 from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
@@ -136,15 +137,9 @@ def plan_perplexity(
         message = f"{parent.id} has positions for {parent.recipe.context_length} tokens, not {length}"
         raise BadInput(Problem(message, "--length"))
     text = Text(parent, tuple(files or ()), literal_end, length or _own_length(parent, files))
-    identity = {"measure": "perplexity", **text.identity, **text.other_length}
+    identity = {"measure": "perplexity", **text.identity, **text.other_length, **lossy_identity(parent)}
     record: EvaluationFacts = {"kind": "evaluate", "data": text.record}
-    measure = partial(_measure, text)
-    return Evaluation(parent, "perplexity", runs, identity, record, measure, warn=partial(_warn, text))
-
-
-def _warn(text: Text) -> None:
-    text.warn_if_trained_on()
-    warn_of_unscored_bytes(text.parent)
+    return Evaluation(parent, "perplexity", runs, identity, record, partial(_measure, text))
 
 
 def _measure(text: Text, model: Bert | Gpt) -> Result:
@@ -152,7 +147,8 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
 
     A masked model is scored at the masked positions (the same for all runs of one mask_fraction), so its perplexity is
     not comparable with a causal model's. `bits_per_byte` and, for files, `word_perplexity` (words are separated by
-    spaces) compare causal models across tokenizers; for masked ones they are None.
+    spaces) compare causal models across tokenizers; they are None for masked models, and where the tokenizer loses a
+    part of the text, for which the model then pays nothing.
     Computed in fp32, so that it does not depend on the batch size or the machine's low precision.
     """
     assert text.length is not None  # the plan has chosen it
@@ -173,8 +169,11 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
     loss = scored_nats / scored_tokens
     if not math.isfinite(loss):
         raise RunFailed(f"{text.parent.id}: the loss is not finite")
+    tokenizer = load_tokenizer_once(text.parent.file(TOKENIZER))
+    unknown = unknown_share(tokenizer, tokens.ids, tokens.n_bytes)
+    lost = lost_parts(tokenizer, unknown) if isinstance(model, Gpt) else []
     bits_per_byte = word_perplexity = None
-    if isinstance(model, Gpt):
+    if isinstance(model, Gpt) and not lost:
         nats = loss * len(tokens.ids)
         bits_per_byte = nats / math.log(2) / tokens.n_bytes
         word_perplexity = perplexity_of(nats / tokens.n_words) if tokens.n_words else None
@@ -188,7 +187,9 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
             "text_tokens": len(tokens.ids),
             "bits_per_byte": bits_per_byte,
             "word_perplexity": word_perplexity,
-            "tokenizer_drops": unscored_bytes(text.parent),
+            "tokenizer_drops": lost,
+            "unknown_share": unknown,
+            "trained_share": text.trained_share(),
             "headline": {"metric": "perplexity", "value": perplexity_of(loss)},
         }
     )

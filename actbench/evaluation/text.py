@@ -8,21 +8,19 @@ from typing import NamedTuple, TypedDict
 
 import numpy as np
 
-from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus, reads_end_literally
+from actbench.config.corpus import reads_end_literally
 from actbench.data import cache
-from actbench.data.corpus.builtin import how_to_restore
-from actbench.data.corpus.documents import files_source, unix_lines
-from actbench.data.corpus.overlap import trained_file
+from actbench.data.corpus.documents import files_source, has_line_rows, unix_lines
 from actbench.data.corpus.source import Source, unless_blank
 from actbench.data.tokens.batches import Sequences, cut
 from actbench.data.tokens.document_encoder import Encoder
-from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, ignored_differences, unknown_share
-from actbench.data.tokens.packing import prepare
+from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, may_lose_text, unknown_share
 from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
-from actbench.data.tokens.tokenizer import DROPS, drops_characters, end_marks, load
+from actbench.data.tokens.tokenizer import end_marks, load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
+from actbench.evaluation.training_data import lineage, tokens_of, trained_share
 from actbench.messages import log, muted
 from actbench.store import Run, identity_hash
 from actbench.store.run import HELD_OUT
@@ -98,7 +96,7 @@ class Text:
         recipe = recipe_of(self.parent)
         if self.length is not None:
             recipe = recipe.model_copy(update={"batch": recipe.batch.model_copy(update={"length": self.length})})
-        tokens = self._tokens()
+        tokens = self._tokens
         sequences = cut(recipe, self.parent.file(TOKENIZER), tokens.ids)
         if len(sequences) == 0:
             hint = "" if self.length is None else "actbench eval perplexity --length N reads shorter ones"
@@ -106,16 +104,17 @@ class Text:
             raise BadInput(Problem(message, hint=hint))
         return sequences, tokens
 
-    def warn_if_trained_on(self) -> None:
-        """Warns of a file that is in the parent's training text."""
-        if not self.files:
-            return
-        with muted():
-            source = self._source()
-        path = trained_file(source.facts, self.parent.info["data"])
-        if path:
-            hint = "name no text to measure the run's held-out documents"
-            log.warning(f"{path} is in the corpus of {self.parent.id}, so this may score training text ({hint})")
+    def trained_share(self) -> float | None:
+        """Returns the share of the text that the model was trained on; None if its training data is not to be had.
+
+        For a model that was trained further, it is the largest share of any of its trainings.
+        """
+        shares = []
+        for run in lineage(self.parent):
+            share = trained_share(run, lambda: self._tokens.ids, self.identity["text"], is_held_out=not self.files)
+            if share is not None:
+                shares.append(share)
+        return max(shares, default=None)
 
     def _hash_of_files(self) -> str:
         with muted():
@@ -128,6 +127,8 @@ class Text:
             identity["line_ends"] = "read as \\n"
         if source.has_blank_documents():
             identity["blank_documents"] = "skipped"
+        if any(has_line_rows(path, self._field) for path in source.paths):
+            identity["rows"] = "lines of one text"
         if self._marks and source.has_marks(self._marks):
             identity["documents_end_at"] = self._marks
         return identity_hash(identity)
@@ -149,6 +150,7 @@ class Text:
             return getattr(self.parent.recipe.corpus, "text_field", "text")
         return "text"
 
+    @cached_property
     def _tokens(self) -> Tokens:
         if not self.files:
             return self._held_out()
@@ -185,39 +187,15 @@ class Text:
                     file.writelines(encoder.document(counted(blocks)))
             file.flush()
             ids = np.memmap(file, encoder.dtype, "r") if file.tell() else np.empty(0, encoder.dtype)
-        warn_of_unknown(ids, self.name, self.parent)
         return Tokens(ids, n_bytes, n_words)
 
     def _held_out(self) -> Tokens:
-        recipe = recipe_of(self.parent)
-        settings = recipe.tokenizer
-        if settings.file is not None:  # which may have been moved or removed
-            settings = settings.model_copy(update={"file": str(self.parent.file(TOKENIZER))})
-        data = prepare(recipe.corpus, settings, recipe.validation.fraction)
-        recorded = self.parent.info["data"]
-        trained_on = recorded.get("tokens_hash", recorded["hash"])
-        if data.hash != trained_on:  # a run that is older than `literal_end_of_text` read every text that way
-            with muted():
-                data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction)
-        if data.hash != trained_on:
-            changed = "has changed since it was trained, or is now read or split differently"
-            hint = "name a text with --corpus"
-            if recipe.corpus.source == "builtin":
-                hint += f"; {how_to_restore(self.parent)}"
-            raise BadInput(Problem(f"the corpus of {self.parent.id} {changed}", hint=hint))
+        data = tokens_of(self.parent)
         if isinstance(data.validation, FileTokens):
             return self._decoded(data.validation)
         if "parts" in data.facts:
             log.warning("the mixture's parts count by their sizes here, and by their weights in the validation loss")
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
-
-
-def _read_literally(corpus: Corpus) -> Corpus:
-    if isinstance(corpus, MixtureCorpus):
-        return corpus.model_copy(update={"parts": [_read_literally(part) for part in corpus.parts]})
-    if isinstance(corpus, FilesCorpus | HubCorpus):
-        return corpus.model_copy(update={"literal_end_of_text": True})
-    return corpus
 
 
 def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
@@ -227,22 +205,14 @@ def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
     return () if literal_end else end_marks(load_tokenizer_once(run.file(TOKENIZER)))
 
 
-def unscored_bytes(run: Run) -> list[str]:
-    """What a decoder's bits per byte leave out of a text, because its tokenizer does: case, white space or both."""
-    return ignored_differences(load_tokenizer_once(run.file(TOKENIZER))) if run.recipe.model.family == "gpt" else []
-
-
-def warn_of_unscored_bytes(run: Run) -> None:
-    if ignored := unscored_bytes(run):
-        consequence = "so its bits per byte are too low to compare with another tokenizer's"
-        log.warning(f"the tokenizer of {run.id} drops {' and '.join(ignored)}, {consequence}")
+def lossy_identity(run: Run) -> dict[str, str]:
+    """Keeps a GPT's evaluation apart from stored ones that gave bits per byte although its tokenizer lost text."""
+    is_lossy = run.recipe.model.family == "gpt" and may_lose_text(load_tokenizer_once(run.file(TOKENIZER)))
+    return {"bits_per_byte": "only of a whole text"} if is_lossy else {}
 
 
 def warn_of_unknown(tokens: np.ndarray, name: str, run: Run) -> None:
-    """Warns if the run's tokenizer maps many tokens of a text or task to [UNK], or may have skipped characters."""
-    tokenizer = load_tokenizer_once(run.file(TOKENIZER))
-    if drops_characters(tokenizer):
-        log.warning(f"the tokenizer of {run.id} {DROPS}")
-    share = unknown_share(tokenizer, tokens)
+    """Warns if the run's tokenizer maps many tokens of a task to [UNK]."""
+    share = unknown_share(load_tokenizer_once(run.file(TOKENIZER)), tokens)
     if share > TOLERATED_UNKNOWN:
         log.warning(f"tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}")

@@ -100,6 +100,7 @@ class DataRecord(Hashed, total=False):
     file: str
     without_label: int
     without_answer: int
+    trained_rows: int  # those that the run was fine-tuned on
     # Of a zero-shot task: `of` is the size of the published set, if that is known.
     items: int
     of: int | None
@@ -298,7 +299,9 @@ class Summary(TypedDict, total=False):
     text_tokens: int
     bits_per_byte: Number | None
     word_perplexity: Number | None
-    tokenizer_drops: list[str]  # what the bits per byte leave out, as "case"; also of a zero-shot evaluation
+    tokenizer_drops: list[str]  # why there are no bits per byte, as "case"; also of a zero-shot evaluation
+    unknown_share: float  # of the text, which the tokenizer does not know
+    trained_share: float | None  # of the text, which the model was trained on; None if that is not known
 
 
 KEYS_OF_MEASURE: dict[Measure, tuple[str, ...]] = {

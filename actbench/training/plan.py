@@ -3,16 +3,15 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, NotRequired, TypedDict, cast
+from typing import NotRequired, TypedDict, cast
 
 from actbench.activations.custom.sources import contents
 from actbench.config import Recipe
 from actbench.config.placement import POOLER, as_recorded, user_files
 from actbench.data.corpus.builtin import how_to_restore
-from actbench.data.corpus.overlap import overlaps
 from actbench.data.facts import SetFacts
 from actbench.data.tokens.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
-from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe
+from actbench.data.tokens.packing import TokenData, ValidationSet
 from actbench.errors import BadInput, Problem, Say
 from actbench.messages import log, sent_to
 from actbench.nn.size import size, with_gelu
@@ -23,6 +22,7 @@ from actbench.training import compat
 from actbench.training.activation_checks import check_activations, check_copies
 from actbench.training.identity import code_hashes, name_prefix
 from actbench.training.lineage import first_sequence, sequences_read
+from actbench.training.parent_split import prepare_with_parent
 from actbench.training.positions import with_stored_positions
 from actbench.training.runtime.hardware import Hardware, choose
 from actbench.training.runtime.loggers import check_installed, enabled_loggers
@@ -143,9 +143,8 @@ def _plan(recipe: Recipe, runs: Path, shares_code: bool) -> Plan:
     if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
         log.warning("optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
 
-    tokens, texts = prepare_recipe(recipe)
+    recipe, tokens, texts = prepare_with_parent(recipe)
     set_facts = {name: text.facts for name, text in texts.items()}
-    _warn_of_overlaps(recipe, tokens, set_facts)
     code = code_hashes(recipe)
     recipe = _with_new_batches(recipe, runs, tokens, set_facts)
     folder = _find_folder(recipe, runs, tokens, set_facts, refusal)
@@ -168,17 +167,6 @@ def model_size(recipe: Recipe, vocab_size: int) -> ModelSize:
     """Returns the parameters and FLOPs of the recipe's model, as a run records them."""
     flops = size(recipe.model, vocab_size, recipe.batch.length)["flops_per_token"]  # of the sequences in training
     return cast(ModelSize, size(recipe.model, vocab_size, recipe.context_length) | {"flops_per_token": flops})
-
-
-def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> None:
-    """Warns of held-out text that this run, or the one that it starts from, is trained on."""
-    parent_data: Mapping[str, Any] = {}
-    if recipe.start:
-        parent = Run(Path(recipe.start.run))
-        if parent.manifest:
-            parent_data = parent.info["data"]
-    for warning in overlaps(tokens.facts, set_facts, parent_data):
-        log.warning(warning)
 
 
 def _with_new_batches(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> Recipe:

@@ -14,6 +14,7 @@ from actbench.config.schema import GptSection, TokenizerSection
 from actbench.data.tokens import batches, packing
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.batches import BLOCK, CausalSequences, Mixed, TrainingStream, fixed_batches, sequences_for
+from actbench.messages import sent_to
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.training.plan import plan
@@ -85,34 +86,10 @@ def test_parts_are_packed_as_each_alone(mixed):
     assert [part["splits"] for part in data.facts["parts"]] == [part.facts["splits"] for part in alone]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("change", "warning"),
-    [
-        ("validation.sets={other: [valid.jsonl]}", None),
-        ("corpus.parts.1.files=[a.jsonl, b.jsonl]", None),
-        ("corpus.parts.1.files=[a.jsonl, book.txt]", "a.jsonl is in two parts"),
-        ("validation.sets={other: [train.jsonl]}", "other is not held out: the corpus has train.jsonl"),
-        ("corpus.parts.1.weight=20", "held-out sequences are scored"),
-    ],
-)
-def test_validation_on_seen_or_little_text_is_warned_of(mixed, change, warning):
-    lines = Path("b.jsonl").read_text().splitlines(keepends=True)
-    Path("book.txt").write_text("".join(f"Line {n} of a long book.\n" for n in range(20_000)))
-    Path("train.jsonl").write_text("".join(lines[:30]))
-    Path("valid.jsonl").write_text("".join(lines[30:]))
-    own_split = ["corpus.parts.1.files=[train.jsonl, valid.jsonl]"] if "sets" in change else []
-    scored = f"validation.sequences={512 if 'weight' in change else 4}"
-    plan(mixed(change, scored, *own_split)[0], Path("runs"), (said := []).append)
-    warnings = [line for line in said if line.startswith("warning")]
-    assert [warning in line for line in warnings] == ([True] if warning else [])
-
-
-def test_a_plain_text_is_the_same_text_under_any_field(tiny_recipe, write):
-    write("".join(f"Line {n} of a long book.\n" for n in range(5000)), "book.txt")
-    recipe = tiny_recipe(corpus={"files": ["book.txt"], "text_field": "content"})
-    plan_run(recipe, "validation.sets={other: [book.txt]}", say=(said := []).append)
-    assert "other is not held out" in " ".join(said)
+def test_validation_on_little_text_is_warned_of(mixed):
+    with sent_to((said := []).append):
+        plan(mixed("corpus.parts.1.weight=20")[0], Path("runs"))
+    assert sum("held-out sequences are scored" in line for line in said) == 1
 
 
 def test_a_faulty_part_is_named(mixed):

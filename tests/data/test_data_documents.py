@@ -15,8 +15,7 @@ import pytest
 
 from actbench.data.corpus import documents
 from actbench.data.corpus.documents import files_source
-from actbench.data.corpus.split_names import validation_files
-from actbench.data.corpus.split_warnings import split_warnings
+from actbench.data.corpus.split_names import check_none_is_missed, validation_files
 from actbench.evaluation.text import Text
 from actbench.messages import sent_to
 from actbench.store import identity_hash
@@ -157,10 +156,16 @@ def test_numbers_are_text_and_empty_shards_pictures_and_metadata_are_skipped():
     assert read("*.jsonl*", "notes") == ["1984", "notes/a.md"] and said("*.jsonl*") == ""
 
 
-def test_a_list_of_strings_among_other_texts_is_reported():
-    write("a.txt", "x" * 256 + "mustard")  # a tar archive has "ustar" there
+def test_a_list_of_strings_among_other_texts_must_be_named():
+    write("a.txt", "one")
     write("urls.json", '["a.example", "b.example"]')
-    assert said("urls.json") == "" and "each string in urls.json is read" in said(".") and len(read(".")) == 3
+    assert "urls.json: corpus.files: is a list of strings" in refusal(read, ".")
+    assert read("*.json") == ["a.example", "b.example"] and len(read(".", "urls.json")) == 3
+
+
+def test_a_folder_whose_texts_would_mostly_be_skipped_is_refused():
+    write_names("notes/first.md", "notes/second.md", "notes/a.txt")
+    assert "2 of 3 files have no known extension" in refusal(read, "notes")
 
 
 def test_every_pattern_without_a_file_is_named():
@@ -179,34 +184,45 @@ def test_folders_that_a_glob_matches_beside_files_are_reported():
     assert said("texts/**") == said("texts/*", "texts/more") == ""
 
 
-def test_json_in_a_text_file_is_reported():
+def test_json_in_a_text_file_is_read_as_json():
     write("a.txt", '{ a brace } and "a quote"')
     write("b.txt.gz", '{"text": "one"}\n{"text": "two"}\n')
-    assert said("a.txt") == "" and said("*").startswith("warning: b.txt.gz looks like JSON")
+    assert read("*") == ['{ a brace } and "a quote"', "one", "two"]
+    assert "b.txt.gz:1: corpus.text_field: no field 'story'" in refusal(lambda: read("*", field="story"))
 
 
-def test_a_compressed_copy_is_read_once_and_equal_texts_are_reported():
+WIKITEXT = ["", " = Title = \n", "", " A line . \n", " Another . \n"]
+
+
+@pytest.mark.parametrize(
+    ("rows", "text"),
+    [
+        (WIKITEXT, " \n = Title = \n \n A line . \n Another . \n"),
+        ([row.removesuffix("\n") for row in WIKITEXT], " \n = Title = \n \n A line . \n Another . \n"),
+        ([row for row in WIKITEXT if row], " = Title = \n A line . \n Another . \n"),
+        (["One\n", "\n", "two\n"], "One\n\ntwo\n"),
+        (["One.\n", "Two.\n"], None),
+        (["One.", "", "Two."], None),
+        (["One\nstory.\n", "", "Two.\n"], None),
+    ],
+)
+def test_rows_that_are_lines_are_one_document(rows, text):
+    pandas.DataFrame({"text": rows}).to_parquet("a.parquet")
+    assert read("a.parquet") == ([text] if text else rows)
+
+
+def test_a_compressed_copy_is_read_once():
     line = '{"text": "one"}\n'
-    for name in ("a.jsonl", "a.jsonl.gz", "a.jsonl.zst", "b.jsonl", "backup.gz", "backup.zst"):
+    for name in ("a.jsonl", "a.jsonl.gz", "a.jsonl.zst", "backup.gz", "backup.zst"):
         write(name, line)
-    assert len(read("backup.*")) == 1
-    assert read("a.*") == ["one"] and "a.jsonl.gz is a compressed copy of a.jsonl" in said("a.*")
-    assert "a.jsonl and b.jsonl hold the same text, which counts 2 times" in said("?.jsonl")
-    assert "b.jsonl and backup.gz hold the same text" in said("b*")
+    assert read("a.*") == read("backup.*") == ["one"] and "a.jsonl.gz is a compressed copy of a.jsonl" in said("a.*")
     write("a.jsonl.gz", line + line)
     assert read("a.*") == ["one"] * 3, "another text under such a name is no copy"
     write("c.txt", WINDOWS)
     write("c.txt.gz", TEXT)
-    pandas.DataFrame({"text": ["one"]}).to_parquet("b.parquet")
-    assert read("c.*") == [TEXT] and "b.jsonl and b.parquet are both read" in said("b.*")
-
-
-def test_a_copy_is_found_with_other_line_ends_and_under_a_long_suffix():
-    for name, text in (("a.txt", TEXT * 999), ("b.txt", WINDOWS * 999), ("c.txt", TEXT * 1000), ("d.csv", "text\na")):
-        write(name, text)
-    assert "a.txt and b.txt hold the same text, which counts 2 times" in said("*.txt")
+    write("d.csv", "text\na")
     write("d.csv.zstd", zstd(b"text\na"))
-    assert read("d.*") == read("d.csv.zstd") == ["a"]
+    assert read("c.*") == [TEXT] and read("d.*") == read("d.csv.zstd") == ["a"]
 
 
 def test_a_file_name_need_not_be_utf_8(tiny_recipe, corpus_file):
@@ -214,13 +230,6 @@ def test_a_file_name_need_not_be_utf_8(tiny_recipe, corpus_file):
     write(name, corpus_file.read_bytes())
     run = train(tiny_recipe("gpt"), "corpus.files=[caf*]", "budget.steps=1")
     assert run.info["data"]["corpus"]["files"][0]["path"] == name
-
-
-def test_unknown_tokens_of_an_evaluated_text_are_reported(encoder):
-    write("a.txt", "the река " * 100)
-    with sent_to((messages := []).append):
-        Text(encoder, ("a.txt",)).sequences()
-    assert "50.0% are unknown to the tokenizer" in messages[0]
 
 
 def tar(data):
@@ -330,31 +339,26 @@ HELD_OUT = [  # the last file of each
     "trainset/a.txt devtest/a.txt",
 ]
 TITLES = [*"ABCDEFGH", "Training", "Test"]
-REPORTED = [
+REFUSED = [
     *("corpus.txt valid.txt", "a/train.txt b/valid.txt", "train_a.txt valid_b.txt", "wikitrain.txt wikivalid.txt"),
-    *("corpus/a.txt valid/b.txt", "train/a.txt held/valid/b.txt", "input.txt input_val.txt"),
-    *("wiki/a.txt wiki_test/a.txt", "books.txt wiki.valid.txt", "wiki_train/a.txt books_valid/a.txt"),
+    *("corpus/a.txt valid/b.txt", "train/a.txt held/valid/b.txt", "input.txt input_val.txt", "input.txt test.txt"),
+    *("books.txt wiki.valid.txt", "wiki_train/a.txt books_valid/a.txt", "a b c d e f g h valid.txt"),
+]
+ORDINARY = [
+    *("dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt", "1984.txt 11._The_Test.txt", "valid.txt"),
     *("a b c d e f g train.py val.py", "a b c d e f g training.txt validation.txt"),
     *(" ".join(map(pattern.format, TITLES)) for pattern in ("{}.txt", "stories/The{}.txt", "manual/{}/index.txt")),
 ]
-ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt", "1984.txt 11._The_Test.txt"]
 
 
-def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported():
-    for names in (*HELD_OUT, *REPORTED, *ORDINARY):
+def test_a_validation_file_is_held_out_beside_a_training_file_and_else_refused():
+    for names in (*HELD_OUT, *REFUSED, *ORDINARY):
         paths = [*map(Path, names.split())]
-        held_out, messages = validation_files(paths), split_warnings(paths)
-        assert held_out == ((len(paths) - 1,) if names in HELD_OUT else ()), names
-        assert any("is not held out" in message for message in messages) == (names in REPORTED), names
-
-
-def test_a_file_beside_the_splits_is_trained_on_and_reported():
-    for name in ("input.txt", "train_full.txt", "old/wiki.valid.txt", "old/train.txt"):
-        paths = [Path("dev", name) for name in ("train.txt", "valid.txt", name)]
-        held_out, messages = validation_files(paths), split_warnings(paths)
-        assert held_out == (1,) and f"{name} belongs to no split" in messages[-1]
-    for names in ("dev/train.txt dev/valid.txt", "a_train.txt b_train.txt valid.txt", "train/val_a.txt valid/a.txt"):
-        assert split_warnings([*map(Path, names.split())]) == []
+        assert validation_files(paths) == ((len(paths) - 1,) if names in HELD_OUT else ()), names
+        if names in REFUSED:
+            assert refusal(check_none_is_missed, paths).startswith(f"{paths[-1]}: "), names
+        else:
+            check_none_is_missed(paths)
 
 
 def test_a_file_that_joins_two_splits_is_in_neither():

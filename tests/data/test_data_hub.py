@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from actbench.config.corpus import HubCorpus
-from actbench.data.hub import hub_source
+from actbench.data.hub import hub_source, unusable
 from actbench.errors import BadInput
 from support.hub_stand_in import COMMIT, REPO, HubStandIn, client_environment
 from support.studies import planned
@@ -23,7 +23,9 @@ CLIENT = """
 import json, os, sys, time
 from actbench.config.corpus import HubCorpus
 from actbench.config.schema import TokenizerSection
-from actbench.data import documents, hub, packing, shards
+from actbench.data import hub
+from actbench.data.corpus import documents, shards
+from actbench.data.tokens import packing
 from actbench.errors import ActbenchError
 shards.SHARD_BYTES = 1 << 14
 
@@ -60,11 +62,12 @@ for function, options in map(json.loads, sys.stdin):
     print(json.dumps(answer), flush=True)
 """
 ROWS = [f"document {number}" for number in range(5)]
-LONG_ROWS = [f"Document {n}. " + " ".join(f"word{n % 7 + k}" for k in range(60)) for n in range(300)]
+LONG_ROWS = [f"Document {n}. " + " ".join(f"word{(n + k) ** 2 * (n + 1) % 997}" for k in range(60)) for n in range(300)]
 CARD = b"""---
 configs:
 - {config_name: default, data_files: train.jsonl, default: true}
 - {config_name: large, data_files: large-*.jsonl}
+- {config_name: lines, data_files: lines.jsonl}
 ---
 """
 
@@ -74,6 +77,7 @@ def json_lines(texts):
 
 
 FILES = {"README.md": CARD, "train.jsonl": json_lines(ROWS)}
+FILES["lines.jsonl"] = json_lines(["", " = Title = \n", "", " A line . \n", " Another . \n"])
 FILES |= {f"large-{n}.jsonl": json_lines(LONG_ROWS[50 * n : 50 * n + 50]) for n in range(6)}
 
 
@@ -151,6 +155,23 @@ def test_a_row_is_split_at_a_written_out_end_of_text_token(online):
     _, ask, _ = online
     assert ask("read", marks=["ment"], max_documents=2) == [COMMIT, "docu", " 0", "docu", " 1"]
     assert ask("read", marks=["ment"], literal_end_of_text=True) == [COMMIT, *ROWS]
+
+
+def test_rows_that_are_lines_are_one_document(online):
+    _, ask, _ = online
+    assert ask("read", subset="lines", max_documents=4) == [COMMIT, " \n = Title = \n \n A line . \n"]
+
+
+def test_a_gate_is_named_also_where_a_library_wraps_its_error():
+    class RepositoryNotFoundError(Exception): ...
+
+    class GatedRepoError(RepositoryNotFoundError): ...
+
+    wrapped = RepositoryNotFoundError()
+    assert "HF_TOKEN" not in str(unusable(wrapped, "org/name", None, "", ""))
+    wrapped.__cause__ = GatedRepoError()
+    for error in (wrapped, GatedRepoError()):
+        assert "HF_TOKEN" in str(unusable(error, "org/name", None, "", ""))
 
 
 def test_reading_resumes_again_after_a_switch_between_streamed_and_local_rows(online):

@@ -27,7 +27,8 @@ from actbench.errors import RunFailed, silent
 from actbench.messages import sent_to
 from support.faults import refusal
 
-LINES = [f"Document {n}. " + " ".join(f"word{(7 * n + k) % 97}" for k in range(30)) + "." for n in range(400)]
+NUMBERS = np.random.default_rng(0).integers(0, 97, (400, 30))
+LINES = [f"Document {n}. " + " ".join(f"word{k}" for k in NUMBERS[n]) + "." for n in range(400)]
 TRAINED = TokenizerSection(kind="byte_bpe", vocab_size=300)
 LOADED = TokenizerSection(kind="byte_bpe", file="encoder.json")
 FRACTION = 0.1
@@ -85,7 +86,7 @@ def book(number, size):
 def test_the_tokens_of_a_text_never_change():
     """Otherwise every finished run would be trained again. A change of the tokens needs a new FORMAT."""
     texts = [f"Chapter {n}.\n\nThe old river's stones, {n} by {n}, \u2014 don't move!\n" * 3 for n in range(40)]
-    letters = [chr(code) for code in range(33, 127)]
+    letters = [f"[{code}]" if chr(code).isupper() else chr(code) for code in range(33, 127)]  # an uncased vocabulary
     hashes = []
     for section in (wordpiece(*letters, *("##" + letter for letter in letters), "the", "river", "##ones"), LOADED):
         data = pack(corpus_of([*texts, "", " \n"]), section)
@@ -102,7 +103,7 @@ def test_memory_does_not_grow_with_the_text(monkeypatch, name):
     sizes |= {"document_encoder.ENCODED_BLOCK": 12, "document_encoder.SEARCHED": 14, "document_encoder._MAX_WORDS": 10}
     for constant, bits in sizes.items():
         monkeypatch.setattr(f"actbench.data.{constant}", 1 << bits)
-    section = wordpiece("w", "##w", *"0123456789")
+    section = wordpiece("w", *(f"##{digit}" for digit in range(10)))
 
     def peak(count):
         corpus = corpus_of((" ".join(f"w{start + n}" for n in range(50)) for start in range(0, count, 50)), name)
@@ -165,11 +166,20 @@ def test_twice_a_large_fraction_leaves_too_little_to_train_on():
     assert is_near(0.1, 0.05) and is_near(0.7, 0.45) and not is_near(0.9, 0.45)
 
 
-def test_unknown_tokens_of_the_held_out_text_are_reported():
+def test_a_text_that_is_largely_unknown_to_the_tokenizer_is_refused():
     corpus_of(["one text"], "train.jsonl")
     corpus_of(["один text"], "valid.jsonl")
-    pack(FilesCorpus(source="files", files=["*.jsonl"]), wordpiece("one", "text"), (messages := []).append)
-    assert "held-out tokens of train.jsonl and 1 more: 50.0% are unknown" in messages[-1]
+    corpus = FilesCorpus(source="files", files=["*.jsonl"])
+    message = refusal(pack, corpus, wordpiece("one", "text"))
+    assert "held-out tokens of train.jsonl and 1 more: 50.0% are unknown" in message
+    Path("encoder.json").write_text(json.dumps({token: n for n, token in enumerate(["<|endoftext|>", *"onetx\u0120"])}))
+    Path("vocab.bpe").write_text("#version")
+    assert "61.5% are unknown" in refusal(pack, corpus), "8 of 13 bytes are skipped"
+
+
+def test_an_absurd_vocabulary_is_refused_before_a_tokenizer_is_trained(monkeypatch):
+    monkeypatch.setattr(tokenizing, "train", None)
+    assert "tokenizer.vocab_size" in refusal(pack, corpus_of(LINES), TokenizerSection(vocab_size=10**11))
 
 
 def test_a_validation_file_is_held_out_whole_also_with_max_tokens():
@@ -218,10 +228,11 @@ def test_a_corpus_that_cannot_be_packed_is_refused_and_leaves_no_tokens():
     assert not any(cache.root().rglob("train.bin"))
 
 
-def test_a_bad_share_unknown_tokens_and_lost_capitals_are_reported_once():
+def test_a_bad_share_and_a_few_unknown_tokens_are_reported_once():
     messages = []
-    pack(corpus_of(["one text", "another"], max_tokens=100), wordpiece("One", "text"), messages.append)
-    for warning in ("is held out, not 10%", "% are unknown to the tokenizer", "tokenizer.lowercase=false"):
+    corpus = corpus_of(["one " * 20 + "text", "one " * 30], max_tokens=100)
+    pack(corpus, wordpiece("one"), messages.append)
+    for warning in ("is held out, not 10%", "% are unknown to the tokenizer"):
         assert sum(warning in message for message in messages) == 1
 
 
@@ -324,7 +335,8 @@ PACK_AND_STALL = """
 import itertools, signal, sys
 from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
-from actbench.data import documents, packing, shards
+from actbench.data.corpus import documents, shards
+from actbench.data.tokens import packing
 assert not {"torch", "datasets", "pyarrow", "lightning"} & set(sys.modules)
 shards.SHARD_BYTES, read = 1 << 14, documents.read_file
 documents.read_file = lambda *args: itertools.chain(itertools.islice(read(*args), 200), iter(signal.pause, 0))

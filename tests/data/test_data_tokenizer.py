@@ -14,7 +14,6 @@ from tokenizers import AddedToken, Tokenizer, models, normalizers, pre_tokenizer
 from actbench.config.schema import TokenizerSection
 from actbench.data.tokens import document_encoder
 from actbench.data.tokens import tokenizer as tokenizing
-from actbench.messages import sent_to
 from support.faults import refusal
 
 TEXTS = [*[topics[name] for name in sorted(topics)][:20], "Füchse 漢字 ##e <|endoftext|> [MASK]"]
@@ -81,7 +80,7 @@ def test_the_usual_files_are_loaded_however_an_editor_saved_them(tmp_path, encod
     file = save("bert/vocab.txt", "\n".join(vocabulary))
     cased = tokenizing.load(file, lowercase=False)
     assert cased.get_vocab()["café"] == 6 and cased.encode("The").ids == [11]
-    assert tokenizing.load(file.parent).encode("The foxes [MASK]").ids == [8, 9, 10, 4]
+    assert tokenizing.load(file.parent).encode("The foxes [MASK]").ids == [11, 9, 10, 4]
 
     trained = Tokenizer.from_str(TOKENIZERS["byte_bpe"].to_str())
     expected, model = trained.encode(TEXTS[0]).ids, json.loads(trained.to_str())["model"]
@@ -105,11 +104,19 @@ def test_a_vocabulary_with_a_prefix_takes_the_merges_with_that_prefix(tmp_path):
     assert loaded.encode(TEXTS[0]).ids == TOKENIZERS["byte_bpe"].encode(TEXTS[0]).ids
 
 
-def test_only_a_cased_vocabulary_in_lower_case_loses_capitals(write):
+def test_only_a_vocabulary_without_capitals_is_lower_cased(write):
     """The Chinese BERTs, which lower-case their text, have <S>."""
-    for word, lowercase, loses in (("The", True, True), ("The", False, False), ("<S>", True, False)):
+    for word, token in (("The", "The"), ("<S>", "the")):
         file = write("\n".join([*tokenizing.BERT_SPECIALS, "the", word]), "vocab.txt")
-        assert tokenizing.loses_capitals(tokenizing.load(file, lowercase)) == loses
+        assert tokenizing.load(file, lowercase=True).encode("The").tokens == [token]
+
+
+def test_a_vocabulary_of_another_tokenizer_class_is_refused(write):
+    file = write("\n".join([*tokenizing.BERT_SPECIALS, "the"]), "vocab.txt")
+    write('{"tokenizer_class": "DistilBertTokenizerFast"}', "tokenizer_config.json")
+    assert tokenizing.load(file).encode("the").ids == [5]
+    write('{"tokenizer_class": "BertJapaneseTokenizer"}', "config.json")
+    assert "BertJapaneseTokenizer is not supported" in refusal(tokenizing.load, file)
 
 
 BAD = [
@@ -189,12 +196,3 @@ def test_an_added_token_does_not_make_a_vocabulary_cased(write):
     tokenizer = tokenizing.load(write("[UNK]\nthe", "vocab.txt"))
     tokenizer.add_tokens(["COVID"])
     assert not tokenizing.loses_capitals(tokenizer)
-
-
-def test_a_bpe_that_lacks_bytes_is_warned_of(tmp_path):
-    for alphabet, warnings in ((pre_tokenizers.ByteLevel.alphabet(), 0), ("abc", 1)):
-        vocabulary = {token: i for i, token in enumerate(["<|endoftext|>", *alphabet])}
-        Tokenizer(models.BPE(vocabulary, [])).save(str(tmp_path / "t.json"))
-        with sent_to((messages := []).append):
-            tokenizing.load_checked(tmp_path / "t.json", TokenizerSection(kind="byte_bpe"))
-        assert sum("skips characters" in message for message in messages) == warnings

@@ -1,4 +1,4 @@
-"""A tokenizer that removes the marks which tell words apart says so."""
+"""A tokenizer that removes the marks which tell words apart says so, and a trained one keeps them."""
 
 import json
 
@@ -34,7 +34,7 @@ def test_a_loan_word_capitals_hangul_and_emoji_are_no_loss(text):
     assert removed_marks(tokenizing.train(UNCASED, lambda: [text]), [text]) is None
 
 
-def test_packing_warns_also_from_the_cache_and_its_hint_keeps_the_marks(tmp_path):
+def test_a_trained_tokenizer_keeps_the_marks_and_a_given_one_says_that_it_does_not(tmp_path):
     file = tmp_path / "texts.jsonl"
     file.write_text("".join(json.dumps({"text": f"Haus {n} ist schon schön."}) + "\n" for n in range(200)))
     corpus = FilesCorpus(source="files", files=[str(file)])
@@ -44,8 +44,9 @@ def test_packing_warns_also_from_the_cache_and_its_hint_keeps_the_marks(tmp_path
             data = prepare(corpus, settings, 0.1)
         return tokenizing.load(data.tokenizer_file), [message for message in messages if "marks" in message]
 
+    trained, warnings = packed(UNCASED)
+    assert not warnings and trained.encode("schon").ids != trained.encode("schön").ids == trained.encode("SCHÖN").ids
+    tokenizing.train(UNCASED, lambda: [file.read_text(), "schon"]).save(str(tmp_path / "given.json"))
     for _ in ("packed now", "from the cache"):
-        _, (warning,) = packed(UNCASED)
-        assert "ö becomes o" in warning and "tokenizer.lowercase=false" in warning
-    cased, warnings = packed(UNCASED.model_copy(update={"lowercase": False}))
-    assert not warnings and cased.encode("schon").ids != cased.encode("schön").ids
+        _, (warning,) = packed(TokenizerSection(kind="wordpiece", file=str(tmp_path / "given.json")))
+        assert "ö becomes o" in warning

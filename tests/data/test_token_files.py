@@ -82,9 +82,13 @@ def test_shards_follow_one_another_and_their_validation_file_is_held_out(recipe,
 
 
 def test_without_a_validation_file_the_last_tokens_are_held_out(recipe):
-    planned = plan_run(recipe, "corpus.files=[data/train.bin]", "corpus.max_tokens=999", say=(said := []).append)
+    planned = plan_run(recipe, "corpus.files=[data/train.bin]", "corpus.max_tokens=999")
     assert splits_of(planned) == [TRAIN[:999].tolist(), TRAIN[3600:].tolist()]
-    assert "warning: data/val.bin is not in the corpus" in " ".join(said)
+
+
+def test_a_file_with_the_held_out_ids_is_refused(recipe):
+    Path("data/whole.bin").write_bytes(bare(IDS))
+    assert refusal(plan_run, recipe).startswith("data/whole.bin: corpus.files: 100% of the held-out tokens")
 
 
 def test_a_run_is_named_by_the_ids_wherever_they_are(recipe):
@@ -126,8 +130,7 @@ def test_what_is_missing_or_does_not_go_together_is_named(recipe, decoder, write
     parts = "[{source: files, files: [data], weight: 1}, {source: files, files: [data], weight: 2}]"
     mixture = f"corpus={{source: mixture, parts: {parts}}}"
     assert "cannot be part of a mixture" in refusal(plan_run, recipe, mixture, "tokenizer.file=")
-    plan_run(recipe, f"tokenizer.file={decoder.folder}", say=(said := []).append)
-    assert "the largest id is 27, and the tokenizer has" in " ".join(said)
+    assert "the largest id is 27, and the tokenizer" in refusal(plan_run, recipe, f"tokenizer.file={decoder.folder}")
     assert not token_files.is_token_file(write("A text, whatever its n\u00e4me.", "text.bin"))
 
 
@@ -241,10 +244,11 @@ def test_a_sentencepiece_model_is_read(tmp_path, algorithm):
 def test_a_start_token_keeps_documents_apart_where_the_files_have_no_end_token(recipe):
     Path("pieces.model").write_bytes(sentencepiece_model(2))
     settings = ("tokenizer.file=pieces.model", "batch.separate_documents=true")
-    for absent, separator, warns in (([], 2, False), ([2], 1, False), ([1, 2], 2, True)):
+    for absent, separator in (([], 2), ([2], 1)):
         Path("data/train.bin").write_bytes(bare(TRAIN[~np.isin(TRAIN, absent)]))
-        planned = plan_run(recipe, *settings, say=(said := []).append)
-        assert planned.validation.separator == separator and ("may have no effect" in " ".join(said)) == warns
+        assert plan_run(recipe, *settings).validation.separator == separator
+    Path("data/train.bin").write_bytes(bare(TRAIN[~np.isin(TRAIN, [1, 2])]))
+    assert "batch.separate_documents: no token ends a document" in refusal(plan_run, recipe, *settings)
 
 
 def test_olmos_npy_files_hold_bare_ids_beside_an_index_of_documents(recipe):

@@ -8,14 +8,16 @@ import pytest
 
 from actbench.analysis.comparisons import compare
 from actbench.data.corpus.documents import files_source
+from actbench.data.corpus.split import split_hash
 from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.text import Text
 from actbench.messages import sent_to
-from actbench.store import Run, list_runs
+from actbench.store import Run, identity_hash, list_runs
 from actbench.store.index import records
 from support import fake_runs, request_files
+from support.commands import command
 from support.faults import refusal
 from support.studies import carry_out, experiment
 
@@ -103,16 +105,25 @@ def test_blank_rows_are_not_scored(decoder, tmp_path):
     assert np.array_equal(tokens.ids, plain.ids) and tokens.n_bytes == plain.n_bytes
 
 
-def test_training_text_is_reported_also_when_its_result_is_reused(decoder, tmp_path):
-    for name in ("train", "valid"):
-        (tmp_path / f"{name}.txt").write_text(f"{name} " * 50)
-    run = Run(decoder.folder)
-    run.info["data"]["corpus"] = files_source([str(tmp_path / "*.txt")]).facts
-    for name in ("valid", "train", "train", "*"):
-        with sent_to((messages := []).append):
-            list(evaluate([plan_perplexity(run, [str(tmp_path / f"{name}.txt")], tmp_path)]))
-        assert ("train.txt is in the corpus" in " ".join(messages)) == (name != "valid")
-    del run.info["data"]["unknown"]  # as in a run of the first release, which could train on valid.txt
-    with sent_to(messages.append):
-        Text(run, (str(tmp_path / "valid.txt"),)).warn_if_trained_on()
-    assert "valid.txt is in the corpus" in messages[-1]
+def test_the_row_says_if_the_text_is_training_data(decoder, corpus_file, tmp_path):
+    texts = [json.loads(line)["text"] for line in corpus_file.read_text().splitlines()[:60]]
+    (tmp_path / "seen.txt").write_text("\n".join(text for text in texts if split_hash(text) >= 0.1))
+    (tmp_path / "new.txt").write_text("\n".join(text for text in texts if split_hash(text) < 0.1))
+
+    def measured(name, *options):
+        arguments = ("--corpus", tmp_path / name, "--runs", tmp_path / "runs", *options)
+        return command("eval", "perplexity", decoder.folder, *arguments).stdout
+
+    shares = [json.loads(measured(name, "--json"))["results"][0]["trained_share"] for name in ("seen.txt", "new.txt")]
+    assert shares[0] > 0.9 and shares[1] == 0
+    assert "training" in measured("seen.txt") and "training" not in measured("new.txt")
+
+
+def test_rows_that_are_lines_get_the_tokens_of_their_text_file(decoder, tmp_path):
+    lines = [" \n", " = The river = \n", " \n", *(f" The {n} stones . \n" for n in range(30))]
+    (tmp_path / "text.txt").write_text("".join(lines))
+    (tmp_path / "rows.json").write_text(json.dumps([line if line.strip() else "" for line in lines]))
+    text, rows = (Text(decoder, (str(tmp_path / name),)) for name in ("text.txt", "rows.json"))
+    assert np.array_equal(text.sequences()[1].ids, rows.sequences()[1].ids)
+    read_as_documents = identity_hash({"text": files_source(list(rows.files)).key})
+    assert rows.identity["text"] != read_as_documents, "a stored result of that reading is not reused"

@@ -1,12 +1,15 @@
-"""An evaluation says what of its text the model's tokenizer never lets it see."""
+"""An evaluation gives no bits per byte where the model's tokenizer loses a part of the text."""
+
+import json
 
 import pytest
+from tokenizers import Tokenizer, decoders, models
 
 from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
-from actbench.messages import copying_warnings
 from support import request_files
+from support.faults import refusal
 from support.pretraining import train
 from support.tiny import write_recipe
 
@@ -18,25 +21,44 @@ def uncased(tmp_path_factory, corpus_file):
     return train(write_recipe(folder, corpus_file, "gpt", tokenizer={"kind": "wordpiece"}, budget={"steps": 1}))
 
 
-def warnings_of(plans):
-    warnings = []
-    with copying_warnings(warnings.append):
-        list(evaluate(plans))
-    return " ".join(warnings)
+def summary_of(plan):
+    (run,) = evaluate([plan])
+    return run.summary
 
 
-def test_bits_per_byte_without_case_and_spaces_get_a_warning_also_when_reused(uncased, decoder, tmp_path):
-    for _ in range(2):
-        assert "drops case and white space" in warnings_of([plan_perplexity(uncased, None, tmp_path)])
-    assert plan_perplexity(uncased, None, tmp_path).run.summary["tokenizer_drops"] == ["case", "white space"]
-    assert "drops" not in warnings_of([plan_perplexity(decoder, None, tmp_path)])
+def test_there_are_no_bits_per_byte_without_case_and_spaces(uncased, decoder, tmp_path):
+    summary = summary_of(plan_perplexity(uncased, None, tmp_path))
+    assert summary["bits_per_byte"] is None and summary["tokenizer_drops"] == ["case", "white space"]
+    assert summary_of(plan_perplexity(decoder, None, tmp_path))["bits_per_byte"] > 1
 
 
-def test_zero_shot_names_the_unknown_tokens_and_what_is_dropped(uncased, decoder, tmp_path):
-    requests = [{"context": "the river", "continuation": f" {number}"} for number in range(4)]
+@pytest.mark.parametrize("unknown", ["<?>", None])
+def test_a_tokenizer_of_characters_gets_them_only_for_a_text_that_it_knows(corpus_file, tmp_path, unknown):
+    letters = {letter for line in corpus_file.read_text().splitlines() for letter in json.loads(line)["text"]}
+    vocabulary = {token: number for number, token in enumerate(["<|endoftext|>", "<?>", "\n", *sorted(letters)])}
+    tokenizer = Tokenizer(models.BPE(vocabulary, [], unk_token=unknown))
+    tokenizer.decoder = decoders.Fuse()
+    tokenizer.add_special_tokens(["<|endoftext|>"])
+    tokenizer.save(str(file := tmp_path / "tokenizer.json"))
+    recipe = write_recipe(tmp_path, corpus_file, "gpt", budget={"steps": 1})
+    run = train(recipe, f"tokenizer={{file: {file}}}")
+    for text, share in (("the river ", 0), ("the 12345 ", 0.5)):
+        (path := tmp_path / f"{share}.txt").write_text(text * 50)
+        summary = summary_of(plan_perplexity(run, [str(path)], tmp_path))
+        assert summary["unknown_share"] == pytest.approx(share, abs=0.01)
+        assert (summary["bits_per_byte"] is None) == (summary["word_perplexity"] is None) == (share > 0)
+
+
+def task(folder, name, answers):
+    requests = [{"context": "the river", "continuation": f" {answer}"} for answer in answers]
     rows = [{"doc_id": 0, "idx": i, "label": 0, "request": request} for i, request in enumerate(requests)]
-    request_files.lines(tmp_path / "counting" / "requests.jsonl", rows)
-    tasks = find_tasks(["counting"], tmp_path, None)
-    warnings = warnings_of(plan_zero_shot(uncased, tasks, tmp_path / "runs"))
-    assert "are unknown to the tokenizer" in warnings and "drops case and white space" in warnings
-    assert "tokenizer" not in warnings_of(plan_zero_shot(decoder, tasks, tmp_path / "runs"))
+    request_files.lines(folder / name / "requests.jsonl", rows)
+    return find_tasks([name], folder, None)
+
+
+def test_zero_shot_refuses_unknown_answers_and_gives_no_bits_without_case(uncased, decoder, tmp_path):
+    counting, words = task(tmp_path, "counting", range(4)), task(tmp_path, "words", ["stone", "wind"])
+    runs = tmp_path / "runs"
+    assert "is unknown to the model's tokenizer" in refusal(summary_of, *plan_zero_shot(uncased, counting, runs))
+    assert "bits_per_byte" not in summary_of(*plan_zero_shot(uncased, words, runs))
+    assert summary_of(*plan_zero_shot(decoder, counting, runs))["bits_per_byte"] > 1

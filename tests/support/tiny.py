@@ -1,4 +1,6 @@
-"""The recipe that most tests train."""
+"""The recipe that most tests train, and made-up text."""
+
+import random
 
 import yaml
 
@@ -22,3 +24,10 @@ def write_recipe(folder, corpus_file, family="bert", **sections):
     path = folder / f"{family}.yaml"
     path.write_text(yaml.safe_dump(recipe))
     return path
+
+
+def prose(seed, n_words):
+    """Lines of random words. Two seeds share no passage."""
+    generator = random.Random(seed)
+    words = ["".join(generator.choices("abcdefghij", k=generator.randint(2, 8))) for _ in range(n_words)]
+    return "\n".join(" ".join(words[start : start + 12]) for start in range(0, n_words, 12))

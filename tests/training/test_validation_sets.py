@@ -2,26 +2,27 @@
 
 import json
 import math
+import re
+import textwrap
 from pathlib import Path
 
 import pytest
 
 from actbench.analysis.comparisons import compare
 from actbench.analysis.two_runs import compare as compare_two
-from actbench.data.tokens.packing import prepare, prepare_recipe
-from actbench.evaluation.text import Text
-from actbench.messages import sent_to
 from actbench.report.tables.scores import validation_sets_table
 from actbench.store import Run
 from support import fake_runs
+from support.faults import refusal
 from support.pretraining import plan_run
 
 
 @pytest.fixture
 def texts(tmp_path, corpus_file):
     """A named list of files, and a named corpus."""
-    lines = corpus_file.read_text().splitlines(keepends=True)
-    (tmp_path / "prose.jsonl").write_text("".join(lines[:40]))
+    rows = map(json.loads, corpus_file.read_text().splitlines()[:40])
+    backwards = [{"text": " ".join(row["text"].split()[::-1])} for row in rows]  # the corpus' words, and not its text
+    (tmp_path / "prose.jsonl").write_text("\n".join(map(json.dumps, backwards)))
     (tmp_path / "sums.txt").write_text(" ".join(f"{n} + {n} = {2 * n}." for n in range(300)))
     return {
         "prose": [str(tmp_path / "prose.jsonl")],
@@ -106,16 +107,9 @@ def test_two_texts_under_one_name_are_not_compared(tmp_path):
     assert "validation set q is another text" in result["why"] and "validation_sets" not in str(result["results"])
 
 
-def test_only_a_text_that_is_split_is_warned_of_its_split(tiny_recipe, decoder, tmp_path):
-    for name in ("input", "train", "valid"):
-        (tmp_path / f"{name}.txt").write_text(f"{name} " * 50)
-    files, messages = [str(tmp_path / "*.txt")], []
-    recipe = plan_run(tiny_recipe("gpt", validation={"sets": {"all": files}})).recipe
-    with sent_to(messages.append):
-        prepare_recipe(recipe)
-    with sent_to(messages.append):
-        Text(decoder, tuple(files)).sequences()
-    assert "is trained on" not in " ".join(messages)
-    with sent_to(messages.append):
-        prepare(recipe.validation.sets["all"], recipe.tokenizer, 0.1)
-    assert "input.txt belongs to no split, and is trained on" in " ".join(messages)
+@pytest.mark.parametrize("family", ["gpt", "bert"])
+def test_a_set_that_the_corpus_trains_on_is_refused(tiny_recipe, corpus_file, write, family):
+    rows = map(json.loads, corpus_file.read_text().splitlines()[:40])
+    file = write(textwrap.fill(" ".join(row["text"] for row in rows), 60), "wrapped.txt")
+    message = refusal(plan_run, tiny_recipe(family, validation={"sets": {"seen": [str(file)]}}))
+    assert re.match(r"validation.sets.seen: [6-9]\d% of this text is in the corpus", message)

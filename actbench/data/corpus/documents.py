@@ -3,8 +3,9 @@
 import io
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from dataclasses import replace
+from fnmatch import fnmatch
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -12,11 +13,11 @@ from typing import Any
 from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus, reads_end_literally
 from actbench.data.corpus import builtin
 from actbench.data.corpus.end_marks import split_blocks, split_text
+from actbench.data.corpus.line_rows import as_lines, blank_line
 from actbench.data.corpus.listing import TOKEN_IDS, expand, file_kind, file_sha256, without_copies
 from actbench.data.corpus.source import Document, Source, numbered, row_text
 from actbench.data.corpus.split_names import joined_files, validation_files
-from actbench.data.corpus.split_warnings import split_warnings
-from actbench.data.file_formats import JSON, TEXT, Row, begins_as_json, begins_as_strings, read_rows
+from actbench.data.file_formats import JSON, TEXT, begins_as_strings, json_rows, read_rows
 from actbench.data.hub import hub_source
 from actbench.data.tokens.token_files import all_or_no_token_files
 from actbench.errors import BadInput, Problem, rewriting_problems
@@ -66,16 +67,15 @@ def files_source(
     hold_ids = all_or_no_token_files(paths)
     paths = without_copies(paths)
     if joined := set(joined_files(paths)):
-        log.warning(f"{min(joined)} is skipped: by its name, it joins two splits that are beside it")
+        log.info(f"{min(joined)} is skipped: by its name, it joins two splits that are beside it")
         paths = [path for path in paths if path not in joined]
     if validation_first:
         for_validation = {paths[number] for number in validation_files(paths)}
         paths.sort(key=lambda path: path not in for_validation)
     held_out = validation_files(paths)
-    warnings = split_warnings(paths)
     hashes = {path: file_sha256(path) for path in paths}
     kinds = {path: file_kind(path) for path in paths}
-    _warn_of_misread_json(kinds)
+    _check_lists_are_meant(kinds, patterns)
 
     def documents(position: Any) -> Iterator[Document]:
         first, n_read = position or (0, 0)  # a file's number, and how many of its documents have been read
@@ -91,50 +91,60 @@ def files_source(
     key = {"source": "files", "files": contents, "field": text_field}
     listed = [{"path": str(path), "sha256": hashes[path]} for path in paths]
     facts = {"source": "files", "files": listed, "text_field": text_field}
-    return Source(name, key, facts, documents, held_out, warnings, marks, token_files=paths if hold_ids else ())
+    return Source(name, key, facts, documents, held_out, marks, token_files=paths if hold_ids else ())
 
 
-def _warn_of_misread_json(kinds: dict[Path, str]) -> None:
-    """Warns of JSON in a text file, and of a JSON list of strings among other files, which may be an index of them."""
-    as_text = []
-    lists = []
-    for path, kind in kinds.items():
-        with suppress(BadInput):  # an unreadable file is reported when it is read
-            if kind.startswith(TEXT) and begins_as_json(path):
-                as_text.append(path)
-            elif kind.startswith(JSON) and begins_as_strings(path):
-                lists.append(path)
-    if as_text:
-        hint = "name such files .jsonl to read the text of each object"
-        log.warning(f"{as_text[0]} looks like JSON, but is read as plain text with all its keys and quotes ({hint})")
-    if 0 < len(lists) < len(kinds):
-        log.warning(f"each string in {lists[0]} is read as a document (a glob can leave the file out)")
+def _check_lists_are_meant(kinds: dict[Path, str], patterns: list[str]) -> None:
+    """Raises BadInput for a JSON list of strings that came with a folder of other files: it may be their index."""
+    lists = [path for path, kind in kinds.items() if kind.startswith(JSON) and begins_as_strings(path)]
+    if len(lists) == len(kinds):
+        return
+    for path in lists:
+        if not any(fnmatch(path.name, Path(pattern).name) for pattern in patterns):
+            message = "is a list of strings, which may be documents or an index of the other files"
+            hint = "name it too to train on it, or name the others with a glob"
+            raise BadInput(Problem(message, str(path), "corpus.files", hint))
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0, marks: Sequence[str] = ()) -> Iterator[Iterable[str]]:
     """Yields documents after the first `skipped`: one per plain text file, or one per row with text in other formats.
 
-    Each of `marks` ends a document too. Raises BadInput naming the file, and the line where there are lines.
+    Rows that are the lines of one text are one document. Each of `marks` ends a document too. Raises BadInput naming
+    the file, and the line where there are lines.
     """
     kind = file_kind(path)
     if kind == TOKEN_IDS:
         raise BadInput(Problem("holds token ids, not text", str(path), hint="token files cannot be part of a mixture"))
     if kind.startswith(TEXT):
         return islice(split_blocks(_blocks(path), marks), skipped, None)
-    if kind.startswith(JSON) and _is_empty(path):  # a shard of which a filter left nothing
-        return iter([])
-    rows = read_rows(path, only=text_field)
-    return islice(_documents_of_rows(rows, text_field, marks), skipped, None)
+    texts = _row_texts(path, text_field)
+    if blank := blank_line(_row_texts(path, text_field)):
+        return islice(split_blocks(as_lines(texts, blank), marks), skipped, None)
+    return islice(_documents_of_rows(texts, marks), skipped, None)
 
 
-def _documents_of_rows(rows: Iterable[Row], text_field: str, marks: Sequence[str]) -> Iterator[list[str]]:
-    """Yields each document as a single block."""
-    for row in rows:
+def has_line_rows(path: Path, text_field: str) -> bool:
+    """Returns whether a file's rows are read as the lines of one text."""
+    has_rows = not file_kind(path).startswith((*TEXT, TOKEN_IDS))
+    return has_rows and blank_line(_row_texts(path, text_field)) is not None
+
+
+def _row_texts(path: Path, text_field: str) -> Iterator[str]:
+    is_json = file_kind(path).startswith(JSON)
+    if is_json and _is_empty(path):  # a shard of which a filter left nothing
+        return
+    for row in json_rows(path, text_field) if is_json else read_rows(path, only=text_field):
         text = row_text(row, text_field, row.where)
         if text is not None:
             _check_words(text, row.where)
-            for document in split_text(text, marks):
-                yield [document]
+            yield text
+
+
+def _documents_of_rows(texts: Iterable[str], marks: Sequence[str]) -> Iterator[list[str]]:
+    """Yields each document as a single block."""
+    for text in texts:
+        for document in split_text(text, marks):
+            yield [document]
 
 
 def _is_empty(path: Path) -> bool:

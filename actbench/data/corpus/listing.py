@@ -3,33 +3,32 @@
 import glob
 import hashlib
 import re
-from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from functools import partial
-from itertools import islice, product
+from itertools import product
 from pathlib import Path
 
 from actbench.data import cache
-from actbench.data.file_formats import COLUMNS, EXTENSIONS, LONG_SUFFIXES, kind_of
+from actbench.data.file_formats import COLUMNS, EXTENSIONS, LONG_SUFFIXES, TEXT, begins_as_json, kind_of
 from actbench.data.tokens.token_files import is_token_file
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.files import COMPRESSED, open_text, unreadable, user_path
 from actbench.messages import log
 
 TOKEN_IDS = "token ids"  # a kind of file
-HASHED_BLOCK = 1 << 12  # characters
+HASHED_BLOCK = 1 << 20  # characters
 
 # Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
 _DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
 _NO_TEXT = re.compile(r".*\.(png|jpe?g|gif|webp)|.*thumbs\.db|meta(data)?\.json", re.IGNORECASE)
 _TEXT_ENDINGS = tuple(extension + suffix for extension, suffix in product(EXTENSIONS, ("", *COMPRESSED)))
-_EMPTY_HASH = hashlib.sha256().hexdigest()
 
 
 def file_kind(path: Path) -> str:
-    """Returns TOKEN_IDS, or the kind of a file of text, such as ".jsonl.gz"."""
-    return TOKEN_IDS if is_token_file(path) else kind_of(path)
+    """Returns TOKEN_IDS, or the kind of a file of text, such as ".jsonl.gz". JSON is JSON under any name."""
+    if is_token_file(path):
+        return TOKEN_IDS
+    kind = kind_of(path)
+    return ".jsonl" if kind.startswith(TEXT) and begins_as_json(path) else kind
 
 
 def file_sha256(path: Path) -> str:
@@ -106,10 +105,18 @@ def _files_in(folder: Path) -> list[Path]:
     if not chosen:
         token_files = [path for path in candidates if is_token_file(path)]
         chosen = token_files or candidates or files
-    if others := set(files) - set(chosen):
-        left_out = f"{len(others):,} of {len(files):,} files are skipped for their names, first {min(others)}"
-        log.warning(f"{folder}: {left_out} (a glob takes files of any name)")
+    if skipped := set(files) - set(chosen):
+        count = f"{len(skipped):,} of {len(files):,} files"
+        texts = skipped.intersection(candidates)
+        if len(texts) > len(chosen) and _n_bytes(texts) > _n_bytes(chosen):
+            message = f"{count} have no known extension, as {min(texts).name}"
+            raise BadInput(Problem(message, str(folder), "corpus.files", "name the files to read with a glob"))
+        log.info(f"{folder}: {count} are skipped for their names, first {min(skipped)}")
     return chosen
+
+
+def _n_bytes(paths: Iterable[Path]) -> int:
+    return sum(path.stat().st_size for path in paths)
 
 
 def _walk(folder: Path, roots: tuple[Path, ...]) -> Iterator[Path]:
@@ -140,38 +147,18 @@ def _no_match(path: Path, pattern: str, *, suggest: bool) -> Problem:
 
 
 def without_copies(paths: list[Path]) -> list[Path]:
-    """Skips compressed copies next to their originals, and warns about other files with identical text."""
-    hashes = _text_hashes(paths)
-    originals: dict[tuple[Path, str], Path] = {}
+    """Skips compressed copies next to their originals."""
+    by_name: dict[Path, list[Path]] = {}
+    kept = []
     for path in paths:
-        original = originals.setdefault((_uncompressed_name(path), hashes[path]), path)
-        if original != path:
-            log.info(f"{path} is a compressed copy of {original}: the text is read once")
-    kept = list(originals.values())
-
-    by_text: dict[str, list[Path]] = {}
-    for path in kept:
-        if hashes[path] != _EMPTY_HASH:
-            by_text.setdefault(hashes[path], []).append(path)
-    same = max(by_text.values(), key=len, default=[])
-    if len(same) > 1:
-        log.warning(f"{same[0]} and {same[1]} hold the same text, which counts {len(same)} times")
-    else:
-        _warn_of_other_formats(kept)
+        namesakes = by_name.setdefault(_uncompressed_name(path), [])
+        originals = [other for other in namesakes if _text_hash(other) == _text_hash(path)]
+        if originals:
+            log.info(f"{path} is a compressed copy of {originals[0]}: the text is read once")
+        else:
+            namesakes.append(path)
+            kept.append(path)
     return kept
-
-
-def _warn_of_other_formats(paths: Iterable[Path]) -> None:
-    """Warns of a pair like a.jsonl and a.parquet, which is usually one text in two formats."""
-    by_stem: dict[Path, Path] = {}
-    for path in paths:
-        uncompressed = _uncompressed_name(path)
-        if uncompressed.suffix.lower() not in EXTENSIONS:
-            continue
-        first = by_stem.setdefault(uncompressed.with_suffix(""), path)
-        if first != path:
-            log.warning(f"{first} and {path} are both read: if they hold the same text, it counts twice")
-            return
 
 
 def _uncompressed_name(path: Path) -> Path:
@@ -179,24 +166,16 @@ def _uncompressed_name(path: Path) -> Path:
     return path.with_suffix("") if is_compressed else path
 
 
-def _text_hashes(paths: list[Path]) -> dict[Path, str]:
-    """Returns hashes that are equal for equal texts. Only files with identical beginnings are read whole."""
-    hashes = {path: _text_hash(path, n_blocks=1) for path in paths}
-    counts = Counter(hashes.values())
-    for path in paths:
-        if counts[hashes[path]] > 1:
-            hashes[path] = cache.memoized([file_sha256(path), "text"], partial(_text_hash, path, n_blocks=None))
-    return hashes
-
-
-def _text_hash(path: Path, n_blocks: int | None) -> str:
-    """Hashes a file's first blocks of text, whatever its compression and line ends. A binary file's bytes count."""
+def _text_hash(path: Path) -> str:
+    """Hashes a file's text, whatever its compression and line ends. A binary file's bytes count."""
     if file_kind(path).startswith((*COLUMNS, TOKEN_IDS)):
         return file_sha256(path)
-    with suppress(BadInput), open_text(path) as file:
+
+    def compute() -> str:
         digest = hashlib.sha256()
-        blocks = iter(lambda: file.read(HASHED_BLOCK), "")
-        for block in islice(blocks, n_blocks):
-            digest.update(block.encode())
+        with open_text(path) as file:
+            while block := file.read(HASHED_BLOCK):
+                digest.update(block.encode())
         return digest.hexdigest()
-    return file_sha256(path)  # an unreadable text is reported when it is read
+
+    return cache.memoized([file_sha256(path), "text"], compute)

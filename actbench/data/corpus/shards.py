@@ -39,9 +39,8 @@ from actbench.store.atomic import write_bytes, write_json
 
 SHARD_BYTES = 16 << 20  # a shard ends with the document that reaches this much text
 TOKENIZER_BYTES = 64 << 20  # a tokenizer is trained on about this much text
-# Under `max_tokens`, a document is read up to the larger of two limits. The first is long enough for `split.cut_size`
-# to be at its maximum, so that the texts which are cut from it are those that the whole document would give.
-DOCUMENT_CHARACTERS, CHARACTERS_A_TOKEN = 200_000_000, 32
+# Under `max_tokens`, a document is read up to the larger of two limits. The first leaves nearly every book whole.
+DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN = 4_000_000, 32
 PROGRESS_S = 10.0  # seconds between two messages
 
 INDEX = np.dtype([("bytes", "<u8"), ("characters", "<u8"), ("rank", "<f8")])  # one record per document
@@ -78,6 +77,11 @@ class ShardedCorpus:
     def held_out_share(self) -> float:
         """The share of the bytes that are held out."""
         return float(self.index["bytes"][self.held_out].sum() / self.index["bytes"].sum())
+
+    @property
+    def training_bytes(self) -> int:
+        """The size of the training documents in UTF-8."""
+        return int(self.index["bytes"][~self.held_out].sum())
 
     @property
     def n_blank_documents(self) -> int:
@@ -146,8 +150,8 @@ class ShardedCorpus:
     def _documents(self, position: Any) -> Iterator[Document]:
         """The source's documents. With `max_tokens`, only the beginning of a huge one, which has more than enough."""
         for document in self.source.documents(position):
-            if self.max_tokens:
-                limit = max(DOCUMENT_CHARACTERS, CHARACTERS_A_TOKEN * self.max_tokens)
+            if self.max_tokens and not document.held_out:
+                limit = max(DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN * self.max_tokens)
                 document = document._replace(blocks=self._beginning(document.blocks, limit))
             yield document
 
@@ -213,6 +217,10 @@ class ShardedCorpus:
     def texts(self) -> Iterator[Iterator[str]]:
         """Yields the shards' documents as blocks."""
         return chain.from_iterable(shard.texts() for shard in self.shards)
+
+    def texts_of_split(self, *, held_out: bool) -> Iterator[Iterator[str]]:
+        """Yields the held-out documents or the training documents, as blocks."""
+        return compress(self.texts(), self.held_out == held_out)
 
     def write_tokens(self, file: BinaryIO, dtype: np.dtype, *, held_out: bool) -> dict[str, int]:
         """Appends a split's tokens to a file; returns its documents, characters, UTF-8 bytes and tokens."""

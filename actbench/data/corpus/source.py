@@ -39,7 +39,6 @@ class Source:
     facts: JSON data for the manifest.
     documents: yields the documents from the first one (None) or after a document's position; raises BadInput.
     held_out: for text files, the indices of the validation files.
-    split_warnings: doubts about those, for a reader that splits the text.
     marks: the strings at which the texts are split into documents.
     token_files: its files, if they hold token ids. It has no documents then.
     """
@@ -49,7 +48,6 @@ class Source:
     facts: dict[str, Any]
     documents: Documents
     held_out: tuple[int, ...] = ()
-    split_warnings: Iterable[str] = ()
     marks: Sequence[str] = ()
     token_files: Sequence[Path] = ()
 
@@ -67,6 +65,11 @@ class Source:
         """Returns whether a document is empty or all white space; reads the text once."""
         answers = (unless_blank(document.blocks) is None for document in self.documents(None))
         return _cached_any([self.key, "blank"], answers)
+
+    @property
+    def paths(self) -> list[Path]:
+        """Its files, if it has any."""
+        return [Path(file["path"]) for file in self.facts.get("files", ())]
 
     def _blocks(self) -> Iterator[str]:
         for document in self.documents(None):

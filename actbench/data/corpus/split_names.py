@@ -7,9 +7,10 @@ file or a subfolder) is held out if
 2. a matching name for training is beside it, and
 3. such names are common in the folder, or this one cannot be a title.
 
-split_warnings.py tells the user where these rules may have missed what was meant.
+Names only choose what is held out. Whether the other files repeat that text is checked by content: decontamination.py.
 """
 
+import os
 import re
 from collections import defaultdict
 from collections.abc import Sequence
@@ -18,9 +19,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from actbench.data.file_formats import EXTENSIONS
+from actbench.errors import BadInput, Problem
 
 NAMED_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
-TRAINING, VALIDATION = "tra", "val"  # a split is known by its first three letters, which all spellings share
+FEW = 8  # among at most this many entries, a name for validation is no title
+TRAINING = "tra"  # a split is known by its first three letters, which all spellings share
+VALIDATION = ("val", "hel", "hol")
 BARE = ("", "")  # the `rest` of a name that is nothing but the split, as valid.txt is
 
 _SPLIT_WORD = re.compile(
@@ -48,37 +52,61 @@ class Mention(NamedTuple):
 class Folder(NamedTuple):
     """What the names of one folder's entries say."""
 
-    training: list[Mention]
-    other_splits: list[Mention]  # rule 1
-    matched: set[Path]  # rules 1 and 2
-    held_out: set[Path]  # all three rules
-    joined: set[Path]  # like train_valid.txt; these are in none of the above
+    held_out: set[Path]  # by the three rules
+    joined: set[Path]  # like train_valid.txt
 
 
 def validation_files(paths: Sequence[Path]) -> tuple[int, ...]:
     """Returns the indices of the files that are held out because of their name, or that of a folder above them."""
     held_out: set[Path] = set()
-    for folder in folders_of(paths):
+    for folder in _folders_of(paths):
         held_out |= folder.held_out
-    return tuple(number for number, path in enumerate(paths) if is_within(path, held_out))
+    return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out))
 
 
 def joined_files(paths: Sequence[Path]) -> list[Path]:
     """Returns files like train_valid.txt beside train.txt and valid.txt, which would leak into either split."""
     joined: set[Path] = set()
-    for folder in folders_of(paths):
+    for folder in _folders_of(paths):
         joined |= folder.joined
     if not joined or not validation_files(paths):
         return []
-    return [path for path in paths if is_within(path, joined)]
+    return [path for path in paths if _is_within(path, joined)]
 
 
-def is_within(path: Path, entries: set[Path]) -> bool:
+def check_none_is_missed(paths: Sequence[Path]) -> None:
+    """Raises BadInput if nothing is held out by name, although a file or folder is named for validation."""
+    if len(paths) < 2 or validation_files(paths):
+        return
+    absolute = [path.absolute() for path in paths]
+    root = Path(os.path.commonpath(absolute))
+    entries = {root / path.relative_to(root).parts[0] for path in absolute}
+    if len(paths) <= FEW:
+        for path in absolute:
+            entries.update({path, *path.parents} - {root, *root.parents})
+    missed = {entry for entry in entries if _is_for_validation(entry, entries)}
+    doubtful = [path for path in paths if _is_within(path.absolute(), missed)]
+    if 0 < len(doubtful) < len(paths):
+        message = "is named for validation, but nothing beside it is named for training"
+        hint = "put the texts into two folders, train and valid; or rename it to train on it"
+        raise BadInput(Problem(message, str(doubtful[0]), "corpus.files", hint))
+
+
+def _is_for_validation(entry: Path, entries: set[Path]) -> bool:
+    """Whether a name means held-out text even without a partner: valid.txt, or among few, books_val or test.txt."""
+    if len(entries) > FEW:
+        return entry.name.partition(".")[0] == "valid"
+    has_partner = "valid" in entry.name and entry.with_name(entry.name.replace("valid", "train")) in entries
+    splits = [mention for mention in _mentions(entry) if mention.split != TRAINING]
+    return has_partner or any(mention.split in VALIDATION or mention.rest == BARE for mention in splits)
+
+
+def _is_within(path: Path, entries: set[Path]) -> bool:
     """Whether the path is one of the entries, or below one."""
     return not entries.isdisjoint((path, *path.parents))
 
 
-def folders_of(paths: Sequence[Path]) -> list[Folder]:
+def _folders_of(paths: Sequence[Path]) -> list[Folder]:
     """Judges every folder above the files. Only the paths count: nothing is read from the disk."""
     entries_by_folder = defaultdict(set)
     for path in paths:
@@ -102,7 +130,7 @@ def _judge(entries: set[Path]) -> Folder:
     matched = _with_training_partner(other_splits, training)
     splits_are_common = len(training) + len(other_splits) >= NAMED_SHARE * len(entries)
     held_out = {entry for entry in matched if splits_are_common or _cannot_be_a_title(entry, entries)}
-    return Folder(training, other_splits, matched, held_out, joined)
+    return Folder(held_out, joined)
 
 
 def _mentions(entry: Path) -> list[Mention]:

@@ -1,5 +1,6 @@
-"""What a tokenizer loses of a text: tokens that it does not know, and accents and other marks that it removes."""
+"""What a tokenizer loses of a text: characters that it does not know, case, white space, accents and other marks."""
 
+import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -9,11 +10,17 @@ import numpy as np
 from tokenizers import Tokenizer
 
 from actbench.data.corpus.documents import BLOCK
-from actbench.data.tokens.tokenizer import encoder_specials
+from actbench.data.tokens.token_corpus import text_bytes
+from actbench.data.tokens.token_files import Packed
+from actbench.data.tokens.tokenizer import drops_characters, encoder_specials
+from actbench.errors import BadInput, Problem
 from actbench.messages import log
 
-TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
-TOLERATED_MARKS = 0.001  # the same for characters that lose a mark. An English text's loan words stay below it
+TOLERATED_UNKNOWN = 0.01  # share of a text that the tokenizer does not know, above which the user is told
+MAX_UNKNOWN = 0.2  # above this share, a loss mostly says how well the model predicts [UNK]
+NEGLIGIBLE = 0.001  # share of a text that may be lost. An English text's loan words lose fewer marks
+
+_NOT_ASCII = re.compile(r"[^\x00-\x7f]")
 
 
 class RemovedMarks(TypedDict):
@@ -23,13 +30,31 @@ class RemovedMarks(TypedDict):
     example: str
 
 
-def unknown_share(tokenizer: Tokenizer, tokens: np.ndarray) -> float:
-    """Returns the share of [UNK] among the tokens."""
-    unknown = tokenizer.token_to_id(encoder_specials(tokenizer).unknown)
+def unknown_share(tokenizer: Tokenizer, tokens: Packed, n_bytes: int | None = None) -> float:
+    """Returns the share of [UNK] among the tokens.
+
+    A tokenizer that has no [UNK] may skip characters instead. That share is found if the text's `n_bytes` are given.
+    """
+    if n_bytes and drops_characters(tokenizer):
+        return max(0.0, 1 - text_bytes(tokenizer, tokens) / n_bytes)
+    unknown = tokenizer.token_to_id(getattr(tokenizer.model, "unk_token", None) or encoder_specials(tokenizer).unknown)
     count = 0
     for start in range(0, len(tokens), BLOCK):
-        count += int((tokens[start : start + BLOCK] == unknown).sum())
+        count += int((np.asarray(tokens[start : start + BLOCK]) == unknown).sum())
     return count / max(1, len(tokens))
+
+
+def may_lose_text(tokenizer: Tokenizer) -> bool:
+    """Returns whether there are texts of which the tokenizer loses something."""
+    probe = "\N{CJK UNIFIED IDEOGRAPH-2A6A5}"  # which no vocabulary has
+    is_kept = probe in tokenizer.decode(tokenizer.encode(probe, add_special_tokens=False).ids)
+    return not is_kept or drops_characters(tokenizer) or bool(ignored_differences(tokenizer))
+
+
+def lost_parts(tokenizer: Tokenizer, unknown: float) -> list[str]:
+    """Names what the tokenizer loses of a text with this `unknown_share`. A model pays no bits for that."""
+    lost = ignored_differences(tokenizer)
+    return [*lost, "unknown characters"] if unknown > NEGLIGIBLE else lost
 
 
 def ignored_differences(tokenizer: Tokenizer) -> list[str]:
@@ -54,20 +79,22 @@ def removed_marks(tokenizer: Tokenizer, texts: Iterable[str]) -> RemovedMarks | 
         return None
     normalised = tokenizer.normalizer.normalize_str
     counts: Counter[str] = Counter()
+    n_characters = 0
     for text in texts:
-        counts.update(text)
+        counts.update(_NOT_ASCII.findall(text))
+        n_characters += len(text)
     changed: Counter[str] = Counter()
     for character, count in counts.items():
         if _n_marks(normalised(character)) < _n_marks(character):
             changed[character] = count
-    if changed.total() <= TOLERATED_MARKS * counts.total():
+    if changed.total() <= NEGLIGIBLE * n_characters:
         return None
     ((commonest, _),) = changed.most_common(1)
     if rest := normalised(commonest).strip():
         example = f"{commonest} becomes {rest}"
     else:
         example = f"the {unicodedata.name(commonest).lower()} is dropped"
-    return {"share": changed.total() / counts.total(), "example": example}
+    return {"share": changed.total() / n_characters, "example": example}
 
 
 def _n_marks(text: str) -> int:
@@ -83,13 +110,14 @@ def warn_of_marks(marks: RemovedMarks | None, subject: str, hint: str) -> None:
         log.warning(f"{subject}: {removal}: {marks['example']}, so different words may look the same ({hint})")
 
 
-def warn_of_packed_text(facts: Mapping[str, Any], title: str) -> None:
-    """Warns of a packed text's removed marks, and once of unknown tokens: in training, or else in the held-out text."""
-    hint = "a cased one keeps them; to train one, set tokenizer.lowercase=false"
-    warn_of_marks(facts.get("removed_marks"), title, hint)
-    for key, subject in (("unknown", title), ("unknown_held_out", f"held-out {title}")):
-        share = facts.get(key, 0.0)
-        if share > TOLERATED_UNKNOWN:
-            hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
-            log.warning(f"{subject}: {share:.1%} are unknown to the tokenizer ({hint})")
-            return
+def check_packed_text(facts: Mapping[str, Any], title: str) -> None:
+    """Says what the tokenizer loses of a packed text. Raises BadInput if it does not know much of either split."""
+    warn_of_marks(facts.get("removed_marks"), title, "a cased one keeps them")
+    shares = {title: facts.get("unknown", 0.0), f"held-out {title}": facts.get("unknown_held_out", 0.0)}
+    subject = max(shares, key=shares.__getitem__)
+    message = f"{shares[subject]:.1%} are unknown to the tokenizer"
+    hint = "use another tokenizer.file; without one, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
+    if shares[subject] > MAX_UNKNOWN:
+        raise BadInput(Problem(message, subject, hint=hint))
+    if shares[subject] > TOLERATED_UNKNOWN:
+        log.warning(f"{subject}: {message} ({hint})")

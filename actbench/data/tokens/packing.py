@@ -1,9 +1,10 @@
 """Packs a corpus into two token files in the cache: train.bin and validation.bin.
 
 The documents are read into shards (corpus/shards.py) and some are held out (corpus/split.py). A tokenizer is loaded, or
-trained on the others (tokenizer_training.py), and each split's tokens are streamed into its file. The parts of a
-mixture follow one another in both files, whatever their weights: batches choose among them (see batches.Mixed). Files
-of token ids need no packing (token_corpus.py).
+trained on the others (tokenizer_training.py). Copies of held-out text are removed from the training documents
+(corpus/decontamination.py), and each split's tokens are streamed into its file. The parts of a mixture follow one
+another in both files, whatever their weights: batches choose among them (see batches.Mixed). Files of token ids need no
+packing (token_corpus.py).
 """
 
 import hashlib
@@ -33,14 +34,18 @@ from actbench.config.corpus import (
 from actbench.config.schema import Recipe, TokenizerSection
 from actbench.data import cache
 from actbench.data.corpus import shards
+from actbench.data.corpus.decontamination import decontaminated
 from actbench.data.corpus.documents import open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
+from actbench.data.corpus.split_names import check_none_is_missed
 from actbench.data.facts import SetFacts, TokenFacts
+from actbench.data.held_out import TOLERATED_SHARE
 from actbench.data.hub import tokenizer_path, was_opened
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing
+from actbench.data.tokens.contamination import share_in_training
 from actbench.data.tokens.document_encoder import Encoder
-from actbench.data.tokens.information_loss import removed_marks, unknown_share, warn_of_packed_text
+from actbench.data.tokens.information_loss import check_packed_text, removed_marks, unknown_share
 from actbench.data.tokens.recall import pack_examples
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer_training import train_and_tokenise
@@ -48,7 +53,7 @@ from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.messages import log, muted
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHE_FORMAT = 7  # raise with every change that alters the tokens of some
+CACHE_FORMAT = 8  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
 SAMPLE_BYTES = 16 << 20  # about this much of a text is searched for marks that the tokenizer removes
 SPLITS = ("train", "validation")
@@ -99,6 +104,7 @@ class ValidationSet(NamedTuple):
 def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
     """Packs a recipe's corpus, and its validation sets by name. Raises as `prepare`."""
     if isinstance(recipe.corpus, RecallCorpus):
+        tokenizing.check_size(recipe.tokenizer)
         return _token_data(pack_examples(recipe, recipe.corpus)), {}
     parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
     for part in parts:
@@ -116,12 +122,26 @@ def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, 
                 open_source(text)
     corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, jobs)
     if recipe.batch.separate_documents and not corpus.facts.get("has_separator", True):
-        log.warning("batch.separate_documents may have no effect: no token ends a text among the first token ids")
+        message = "no token ends a document among the first million token ids"
+        raise BadInput(Problem(message, key="batch.separate_documents", hint="set it to false"))
     sets = {}
     for name, text in recipe.validation.sets.items():
         with under_set(name):
             sets[name] = _prepare_set(text, tokenizing.load(corpus.tokenizer_file))
+            _check_is_held_out(sets[name], corpus)
     return corpus, sets
+
+
+def _check_is_held_out(text: ValidationSet, corpus: TokenData) -> None:
+    """Raises BadInput if the corpus trains on the text. Removing it from there would make a set change the run."""
+
+    def search() -> str:
+        return str(share_in_training(text.tokens, corpus.train, tokenizing.load(corpus.tokenizer_file)))
+
+    share = float(cache.memoized([corpus.hash, text.facts["hash"], "share of a set"], search))
+    if share > TOLERATED_SHARE:
+        hint = "take it out of the corpus, or hold it out there as a valid.txt beside train.txt"
+        raise BadInput(Problem(f"{share:.0%} of this text is in the corpus' training data", hint=hint))
 
 
 def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: float, jobs: int = 1) -> TokenData:
@@ -135,19 +155,42 @@ def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: flo
     loaded = _given_tokenizer(settings)
     parts = _open(corpus, tokenizing.end_marks(loaded), validation_fraction, jobs)
     for part in parts:
-        for warning in part.source.split_warnings:
-            log.warning(warning)
+        with under_key(part.key):
+            check_none_is_missed(part.source.paths)
     key = _key_of_tokens(loaded, settings, validation_fraction)
 
     def build(folder: Path, work: Path) -> dict[str, Any]:
         for part in parts:
             part.hold_out(loaded)
-        if loaded:
-            return _write_splits(parts, loaded, folder) | {"tokenizer_learnt_from": None}
-        trained, learnt_from = train_and_tokenise(settings, parts, work / TOKENIZER_FILE)
-        return _write_splits(parts, trained, folder) | {"tokenizer_learnt_from": learnt_from}
+        tokenizer, learnt_from = loaded, None
+        if tokenizer is None:
+            tokenizer, learnt_from = train_and_tokenise(settings, parts, work / TOKENIZER_FILE)
+        for part in parts:
+            part.check_split()
+        cleaned = decontaminated(parts)
+        if cleaned and loaded:
+            for part in cleaned:
+                part.read(loaded)
+        elif cleaned:  # the first tokenizer has seen held-out text
+            tokenizer, learnt_from = train_and_tokenise(settings, cleaned, work / f"decontaminated-{TOKENIZER_FILE}")
+        return _write_splits(cleaned or parts, tokenizer, folder) | {"tokenizer_learnt_from": learnt_from}
 
     return _token_data(_fetch("tokens", parts, key, build, weighted=loaded is None and len(parts) > 1))
+
+
+def source_facts(corpus: Corpus) -> list[dict[str, Any]]:
+    """Returns where the text of each part of a corpus is from, without reading it. Raises BadInput as `prepare`."""
+    with muted():
+        return [part.source.facts for part in _open(corpus, ())]
+
+
+def cached_tokens(tokens_hash: str) -> TokenData | None:
+    """Returns the packed corpus with this `hash`, if the cache has it. Its facts do not say where its text is from."""
+    for name, folder in cache.folders().items():
+        entry = cache.open_entry(folder) if name.startswith("tokens/") else None
+        if entry and entry.facts.get("hash") == tokens_hash and cache.open_entry(folder, verify=True):
+            return _token_data(entry)
+    return None
 
 
 def needs_download(recipe: Recipe) -> bool:
@@ -163,7 +206,10 @@ def needs_download(recipe: Recipe) -> bool:
 
 def _given_tokenizer(settings: TokenizerSection) -> Tokenizer | None:
     """None if one is to be trained."""
-    return None if settings.file is None else tokenizing.load_checked(tokenizer_path(settings.file), settings)
+    if settings.file is None:
+        tokenizing.check_size(settings)
+        return None
+    return tokenizing.load_checked(tokenizer_path(settings.file), settings)
 
 
 def _key_of_tokens(given: Tokenizer | None, settings: TokenizerSection, validation_fraction: float) -> dict[str, Any]:
@@ -183,8 +229,7 @@ def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction:
     source = open_source(corpus)
     if settings.file is None:
         raise token_corpus.no_tokenizer(source)
-    for warning in source.split_warnings:
-        log.warning(warning)
+    check_none_is_missed(source.paths)
     path = tokenizer_path(settings.file)
     tokenizer = tokenizing.load(path, settings.lowercase)
     tokenizing.take_declared_tokens(tokenizer, path)
@@ -211,6 +256,7 @@ def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction:
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "splits": {"train": {"tokens": len(train)}, "validation": {"tokens": len(validation)}},
     }
+    token_corpus.check_held_out(source, train, validation, tokenizer, _sha256(identity))
     tokenizer_file = cached_tokenizer(tokenizer, source.name)
     return TokenData(train, validation, tokenizer_file, str(facts["hash"]), cast(TokenFacts, facts), built=False)
 
@@ -245,7 +291,7 @@ def _prepare_set(corpus: Corpus, tokenizer: Tokenizer) -> ValidationSet:
             part.read(tokenizer)
         sizes = _write_tokens(parts, tokenizer, folder / "text.bin")
         identity = {"text_sha256": _sha256([part.text_sha256() for part in parts]), **key}
-        lost = _token_facts(tokenizer, folder / "text.bin") | _marks_facts(parts, tokenizer)
+        lost = _token_facts(tokenizer, folder / "text.bin", _total(sizes)) | _marks_facts(parts, tokenizer)
         return {"hash": _sha256(identity), **identity, **_total(sizes), **lost}
 
     entry = _fetch("texts", parts, key, build)
@@ -302,7 +348,7 @@ def _fetch(
     for number, part in enumerate(parts):
         part.folder = cache.work_folder(folder) / f"part-{number}"
     entry = cache.fetch(folder, build, title)
-    warn_of_packed_text(entry.facts, title)
+    check_packed_text(entry.facts, title)
     # The entry may have been packed from the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]
     corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
@@ -313,8 +359,6 @@ def _fetch(
 
 def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path) -> dict[str, Any]:
     """Writes the tokenizer and both splits' tokens, and returns their facts."""
-    for part in parts:
-        part.check_split()
     (folder / TOKENIZER_FILE).write_text(tokenizer.to_str(), encoding="utf-8")
     sizes = {split: _write_tokens(parts, tokenizer, folder / f"{split}.bin") for split in SPLITS}
     totals = {split: _total(sizes[split]) for split in SPLITS}
@@ -325,8 +369,8 @@ def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path
     facts = {
         **identity,
         "hash": _sha256(identity),
-        **_token_facts(tokenizer, folder / "train.bin"),
-        "unknown_held_out": _token_facts(tokenizer, folder / "validation.bin")["unknown"],
+        **_token_facts(tokenizer, folder / "train.bin", totals["train"]),
+        "unknown_held_out": _token_facts(tokenizer, folder / "validation.bin", totals["validation"])["unknown"],
         **_marks_facts(parts, tokenizer),
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "tokenizers_version": tokenizers.__version__,
@@ -368,9 +412,9 @@ def _write_tokens(parts: list[ShardedCorpus], tokenizer: Tokenizer, path: Path) 
     return sizes
 
 
-def _token_facts(tokenizer: Tokenizer, file: Path) -> dict[str, Any]:
+def _token_facts(tokenizer: Tokenizer, file: Path, size: dict[str, int]) -> dict[str, Any]:
     dtype = tokenizing.token_type(tokenizer)
-    return {"dtype": dtype.name, "unknown": unknown_share(tokenizer, np.memmap(file, dtype, "r"))}
+    return {"dtype": dtype.name, "unknown": unknown_share(tokenizer, np.memmap(file, dtype, "r"), size["bytes"])}
 
 
 def _marks_facts(parts: list[ShardedCorpus], tokenizer: Tokenizer) -> dict[str, Any]:

@@ -2,18 +2,21 @@
 
 import math
 from collections.abc import Sequence
-from pathlib import Path
+from itertools import pairwise
 
 import numpy as np
 from tokenizers import Tokenizer, models
 
 from actbench.config.corpus import FilesCorpus
+from actbench.data import cache
 from actbench.data.corpus.listing import expand
 from actbench.data.corpus.source import Source
-from actbench.data.corpus.split_names import validation_files
+from actbench.data.held_out import TOLERATED_SHARE
+from actbench.data.tokens.contamination import share_in_training
 from actbench.data.tokens.token_files import (
     READ_AT_ONCE,
     FileTokens,
+    Packed,
     TokenFile,
     check_ids,
     is_token_file,
@@ -21,9 +24,10 @@ from actbench.data.tokens.token_files import (
 )
 from actbench.data.tokens.tokenizer import set_special_tokens, special_tokens, vocabulary_size
 from actbench.errors import BadInput, Problem
-from actbench.messages import log, muted
+from actbench.messages import muted
 
 DECODED_AT_ONCE = 1 << 16  # ids
+ENOUGH_TO_JUDGE = 2000  # ids. A shorter text may well have none of the rarer half of a vocabulary
 
 
 def has_token_files(corpus: FilesCorpus) -> bool:
@@ -48,9 +52,9 @@ def checked_files(source: Source, tokenizer: Tokenizer, hint: str) -> list[Token
     for file in files:
         check_ids(file, size, hint)
     largest = max(file.largest_id() for file in files)
-    if 2 * largest < size:
-        doubt = f"the largest id is {largest:,}, and the tokenizer has {size:,} tokens: another one may have made them"
-        log.warning(f"{source.name}: {doubt} ({hint})")
+    if 2 * largest < size and sum(file.length for file in files) >= ENOUGH_TO_JUDGE:
+        message = f"the largest id is {largest:,}, and the tokenizer has {size:,} tokens: another one made these ids"
+        raise BadInput(Problem(message, source.name, hint=hint))
     return files
 
 
@@ -63,18 +67,29 @@ def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) ->
         held_out = [files[number] for number in source.held_out]
         others = [file for number, file in enumerate(files) if number not in source.held_out]
         return FileTokens.of(others), FileTokens.of(held_out)
-    _warn_of_unnamed_validation(source.token_files[0])
     tokens = FileTokens.of(files)
     n_train = len(tokens) - math.ceil(fraction * len(tokens))
     return tokens[:n_train], tokens[n_train:]
 
 
-def _warn_of_unnamed_validation(path: Path) -> None:
-    siblings = sorted(sibling for sibling in path.parent.iterdir() if sibling.suffix == path.suffix)
-    unnamed = [siblings[number] for number in validation_files(siblings)]
-    if unnamed and path not in unnamed:
-        message = f"{unnamed[0]} is not in the corpus, so the last training tokens are held out instead"
-        log.warning(f"{message} (add it to corpus.files)")
+def check_held_out(source: Source, train: FileTokens, validation: FileTokens, tokenizer: Tokenizer, key: str) -> None:
+    """Raises BadInput if the training ids have the held-out text: files that are read in place cannot be cleaned.
+
+    `key` stands for both splits in the cache.
+    """
+
+    def share_in(tokens: FileTokens) -> float:
+        return share_in_training(validation, tokens, tokenizer, ignore_boilerplate=not source.held_out)
+
+    share = float(cache.memoized([key, "held-out share"], lambda: str(share_in(train))))
+    if share <= TOLERATED_SHARE:
+        return
+    shares = {}
+    for file, (start, stop) in zip(train.files, pairwise(train.bounds), strict=True):
+        shares[file.path] = share_in(train[start:stop])
+    worst = max(shares, key=shares.__getitem__)
+    message = f"{share:.0%} of the held-out tokens are in the training tokens too, above all in this file"
+    raise BadInput(Problem(message, str(worst), "corpus.files", "leave it out, or write it again without them"))
 
 
 def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
@@ -93,7 +108,7 @@ def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
     return True
 
 
-def text_bytes(tokenizer: Tokenizer, tokens: FileTokens) -> int:
+def text_bytes(tokenizer: Tokenizer, tokens: Packed) -> int:
     """Returns the size in UTF-8 of the text that the ids stand for, without special tokens."""
     n_bytes = 0
     for start in range(0, len(tokens), DECODED_AT_ONCE):

@@ -16,8 +16,7 @@ from actbench.config.schema import TokenizerSection
 from actbench.data.tokens.special_tokens import SpecialTokens, declared, record, recorded
 from actbench.data.tokens.vocabularies import from_meta, from_sentencepiece
 from actbench.errors import BadInput, Problem, rewriting_problems
-from actbench.files import open_bytes, read_json, read_text, user_path
-from actbench.messages import log
+from actbench.files import open_bytes, read_json, read_object, read_text, user_path
 
 
 class EncoderSpecials(NamedTuple):
@@ -37,10 +36,12 @@ ROBERTA_SPECIALS = EncoderSpecials("<pad>", "<unk>", "<s>", "</s>", "<mask>")
 # In a folder, the first of these is read.
 FILES = ("tokenizer.json", "encoder.json", "vocab.json", "vocab.txt", "tokenizer.model", "meta.pkl")
 MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json is used
+# Tokenizer classes of transformers that are BERT's under another name.
+LIKE_BERT = ("Bert", "DistilBert", "Electra", "MobileBert", "ConvBert", "SqueezeBert", "MPNet", "Funnel")
 MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary holds if it has room, however rare they are
 MAX_UNKNOWN = 1e-4  # share of a text's characters that may be [UNK], to leave room for words
 NEVER_IN_UTF8 = 13  # bytes: C0, C1 and F5 to FF
-DROPS = "skips characters that it does not know, so losses may be too low (train it with all bytes as initial_alphabet)"
+MAX_VOCABULARY = 4_000_000  # the library reserves memory for a whole vocabulary before it reads any text
 _PREFIX = "##"
 
 
@@ -139,13 +140,20 @@ def drops_characters(tokenizer: Tokenizer) -> bool:
     return n_missing > NEVER_IN_UTF8
 
 
-def train(settings: TokenizerSection, texts: Callable[[], Iterable[str]]) -> Tokenizer:
+def check_size(settings: TokenizerSection) -> None:
+    """Raises BadInput for a vocabulary that is too large to be made."""
+    if settings.vocab_size > MAX_VOCABULARY:
+        message = f"{settings.vocab_size:,} tokens are more than the limit of {MAX_VOCABULARY:,}"
+        raise BadInput(Problem(message, key="tokenizer.vocab_size", hint="GPT-2 has 50,257"))
+
+
+def train(settings: TokenizerSection, texts: Callable[[], Iterable[str]], *, keep_marks: bool = False) -> Tokenizer:
     """Trains a tokenizer of `settings.kind` with at most `settings.vocab_size` tokens.
 
-    WordPiece calls `texts` twice.
+    WordPiece calls `texts` twice. If it lower-cases, it also removes accents and other marks, unless `keep_marks`.
     """
     if settings.kind == "wordpiece":
-        return _train_wordpiece(settings.vocab_size, settings.lowercase, texts)
+        return _train_wordpiece(settings.vocab_size, settings.lowercase, keep_marks, texts)
     tokenizer = _byte_level(models.BPE())
     trainer = trainers.BpeTrainer(
         vocab_size=settings.vocab_size,
@@ -157,8 +165,8 @@ def train(settings: TokenizerSection, texts: Callable[[], Iterable[str]]) -> Tok
     return tokenizer
 
 
-def _train_wordpiece(size: int, lowercase: bool, texts: Callable[[], Iterable[str]]) -> Tokenizer:
-    learner = _wordpiece(models.WordPiece(unk_token="[UNK]"), lowercase)
+def _train_wordpiece(size: int, lowercase: bool, keep_marks: bool, texts: Callable[[], Iterable[str]]) -> Tokenizer:
+    learner = _wordpiece(models.WordPiece(unk_token="[UNK]"), lowercase, keep_marks)
     alphabet = _alphabet(learner, texts(), size - len(BERT_SPECIALS))
     # The trainer numbers '##x' pieces in the order of a randomly keyed hash table, and breaks frequency ties
     # by id, which would make training nondeterministic. Declaring the pieces up front as special tokens fixes
@@ -174,7 +182,7 @@ def _train_wordpiece(size: int, lowercase: bool, texts: Callable[[], Iterable[st
     )
     learner.train_from_iterator(texts(), trainer)
     # A new tokenizer, because `learner` treats the declared pieces as special tokens.
-    return _wordpiece(models.WordPiece(learner.get_vocab(), unk_token="[UNK]"), lowercase)
+    return _wordpiece(models.WordPiece(learner.get_vocab(), unk_token="[UNK]"), lowercase, keep_marks)
 
 
 def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str]:
@@ -212,9 +220,9 @@ def _byte_level(model: models.BPE) -> Tokenizer:
     return tokenizer
 
 
-def _wordpiece(model: models.WordPiece, lowercase: bool) -> Tokenizer:
+def _wordpiece(model: models.WordPiece, lowercase: bool, keep_marks: bool = False) -> Tokenizer:
     tokenizer = Tokenizer(model)
-    tokenizer.normalizer = normalizers.BertNormalizer(lowercase=lowercase)
+    tokenizer.normalizer = normalizers.BertNormalizer(lowercase=lowercase, strip_accents=False if keep_marks else None)
     tokenizer.pre_tokenizer = pre_tokenizers.BertPreTokenizer()
     tokenizer.decoder = decoders.WordPiece(prefix=_PREFIX)
     known = [token for token in BERT_SPECIALS if tokenizer.token_to_id(token) is not None]
@@ -225,9 +233,9 @@ def _wordpiece(model: models.WordPiece, lowercase: bool) -> Tokenizer:
 def load(path: Path, lowercase: bool = True) -> Tokenizer:
     """Loads a tokenizer.json, a BERT vocab.txt, a GPT-2 encoder.json, a .model, a meta.pkl, or the one in a folder.
 
-    encoder.json (or vocab.json) needs vocab.bpe or merges.txt next to it. `lowercase` applies to vocab.txt, which does
-    not record casing. Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file
-    that is missing or malformed.
+    encoder.json (or vocab.json) needs vocab.bpe or merges.txt next to it. `lowercase` applies to a vocab.txt without
+    capitals. Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file that is
+    missing or malformed.
     """
     path = user_path(path)
     if not path.exists():
@@ -274,7 +282,19 @@ def _from_vocab_txt(path: Path, lowercase: bool) -> Tokenizer:
             vocabulary[token] = index
     if "[UNK]" not in vocabulary:
         raise _problem(path, "has no [UNK]", "expected one token per line, as in BERT's vocab.txt")
-    return _wordpiece(models.WordPiece(vocabulary, unk_token="[UNK]"), lowercase)
+    _check_is_berts(path)
+    model = models.WordPiece(vocabulary, unk_token="[UNK]")
+    tokenizer = _wordpiece(model, lowercase)
+    return _wordpiece(model, lowercase=False) if loses_capitals(tokenizer) else tokenizer
+
+
+def _check_is_berts(vocabulary: Path) -> None:
+    """Raises BadInput if the settings beside a vocab.txt name a tokenizer that splits words otherwise than BERT's."""
+    for name in ("tokenizer_config.json", "config.json"):
+        file = vocabulary.with_name(name)
+        named = read_object(file).get("tokenizer_class") if file.is_file() else None
+        if named and str(named).removesuffix("Fast").removesuffix("Tokenizer") not in LIKE_BERT:
+            raise _problem(file, f"{named} is not supported: a vocab.txt is read as BERT's tokenizer reads it")
 
 
 def _from_json(path: Path) -> Tokenizer:
@@ -327,11 +347,6 @@ def load_checked(path: Path, settings: TokenizerSection) -> Tokenizer:
         check_specials(tokenizer, BERT_SPECIALS, path)
     else:
         check_specials(tokenizer, [end_of_text(tokenizer) or END_OF_TEXT], path)
-    if loses_capitals(tokenizer):
-        hint = "with a vocab.txt, tokenizer.lowercase=false keeps them"
-        log.warning(f"{path} has tokens with capitals, but the text is lower-cased ({hint})")
-    if drops_characters(tokenizer):
-        log.warning(f"{path} {DROPS}")
     return tokenizer
 
 

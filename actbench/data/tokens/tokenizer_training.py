@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterator
-from itertools import chain, compress, islice
+from itertools import chain, islice
 from pathlib import Path
 
 from tokenizers import Tokenizer
@@ -13,6 +13,7 @@ from actbench.data.corpus import shards
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.document_encoder import cut_between_words
+from actbench.data.tokens.information_loss import removed_marks
 from actbench.store.atomic import write_text
 
 
@@ -45,12 +46,15 @@ def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -
 
     def texts() -> Iterator[str]:
         for part in parts:
-            documents = compress(part.texts(), ~part.held_out)
+            documents = part.texts_of_split(held_out=False)
             blocks = chain.from_iterable(map(cut_between_words, documents))
             yield from islice(blocks, 0, None, _stride(part))
 
     if not cache.checksum_matches(file):
-        write_text(file, tokenizing.train(settings, texts).to_str())
+        trained = tokenizing.train(settings, texts)
+        if removed_marks(trained, texts()):  # in this language, they tell words apart
+            trained = tokenizing.train(settings, texts, keep_marks=True)
+        write_text(file, trained.to_str())
         cache.write_checksum(file)
     tokenizer = Tokenizer.from_str(file.read_text(encoding="utf-8"))
     return tokenizer, "; ".join(_amount_in_words(part) for part in parts)
@@ -61,15 +65,11 @@ def _stride(part: ShardedCorpus) -> int:
     if part.max_tokens:  # no more than its share has been read
         return 1
     share = part.weight * shards.TOKENIZER_BYTES
-    return max(1, math.ceil(_training_bytes(part) / share))
+    return max(1, math.ceil(part.training_bytes / share))
 
 
 def _amount_in_words(part: ShardedCorpus) -> str:
     if part.max_tokens:
-        return f"the first {_training_bytes(part):,} bytes of training text"
+        return f"the first {part.training_bytes:,} bytes of training text"
     stride = _stride(part)
     return "all training text" if stride == 1 else f"one piece in {stride}"
-
-
-def _training_bytes(part: ShardedCorpus) -> int:
-    return int(part.index["bytes"][~part.held_out].sum())

@@ -10,17 +10,17 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, cast
 
-import numpy as np
-
 from actbench.data.corpus.end_marks import has_mark
 from actbench.data.tasks.requests import BLIMP, MAIN_METRICS, RequestTask, load_blimp, load_requests, task_folder
+from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, lost_parts
 from actbench.errors import BadInput, Problem, nearest
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
+from actbench.evaluation.kinds import check_decoder
 from actbench.evaluation.load import check_reads_text, start_tokens
 from actbench.evaluation.task_warnings import warn_of_constant
-from actbench.evaluation.text import end_marks_of, unscored_bytes, warn_of_unknown, warn_of_unscored_bytes
+from actbench.evaluation.text import end_marks_of, lossy_identity
 from actbench.evaluation.zero_shot.metrics import gives_one_answer, summarize
-from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
+from actbench.evaluation.zero_shot.scoring import Scorer
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import no_folder
 from actbench.messages import log
@@ -88,7 +88,7 @@ def plan_zero_shot(
     for task in tasks:
         identity: dict[str, Any] = {"measure": "zero-shot", "task": task.name}
         reading = _reading(parent, task, literal_end)
-        identity |= reading
+        identity |= reading | lossy_identity(parent)
         if isinstance(task, HarnessTask):
             identity |= {"harness": version("lm_eval"), "limit": task.limit, "seeded": True}
             if MAIN_METRICS.get(task.name, "acc") != "acc":  # a stored run without this key counts with acc
@@ -107,8 +107,6 @@ def plan_zero_shot(
         }
         measure = partial(_measure, parent, task, batch_size, literal_end)
         plan = Evaluation(parent, task.name, runs, identity, record, measure)
-        if not plans:  # once for all tasks
-            plan = replace(plan, warn=partial(warn_of_unscored_bytes, parent))
         plans.append(_stored_or_renewed(plan, renew))
     return plans
 
@@ -155,15 +153,13 @@ def _measure(
 
         kind = "harness"
         summary, facts = score_task(task, scorer)
+        _check_is_known(task.name, scorer)
         files = {}
     else:
-        if shots := task.facts.get("shots"):
-            log.warning(f"the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
         kind = task.kind
         summary, item_lines = _score_requests(task, scorer)
         facts = task.facts
         files = {"items.jsonl": item_lines}
-    warn_of_unknown(np.array(scorer.first_tokens), task.name, parent)
     if "constant_answer" in summary:
         warn_of_constant(task.name, f"{parent.id} gives")
     task_record: TaskRecord = {
@@ -174,8 +170,18 @@ def _measure(
         "stand_in": False,
     }
     data = _data_record(parent, _reading(parent, task, literal_end), facts)
-    summary["tokenizer_drops"] = unscored_bytes(parent)
+    summary["tokenizer_drops"] = lost_parts(scorer.tokenizer, scorer.unknown_share)
+    if summary["tokenizer_drops"]:
+        summary.pop("bits_per_byte", None)
+        summary.pop("bits_per_byte_error", None)
     return Result({"task": task.name, **summary}, {"task": task_record, "data": data}, files)
+
+
+def _check_is_known(task: str, scorer: Scorer) -> None:
+    """Raises BadInput if the tokenizer lacks characters of the task: answers that differ in those would tie."""
+    if scorer.unknown_share > TOLERATED_UNKNOWN:
+        message = f"{scorer.unknown_share:.1%} of the text is unknown to the model's tokenizer"
+        raise BadInput(Problem(message, task, hint="leave this task out, or use a model with a byte_bpe tokenizer"))
 
 
 def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
@@ -186,6 +192,7 @@ def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
         encoded = [scorer.encode(request.context, request.continuation) for request in item.requests]
         n_cut_items += any(request.is_cut(scorer.length) for request in encoded)
         requests += encoded
+    _check_is_known(task.name, scorer)
     all_scores = iter(scorer.score(requests))
     scores = [list(islice(all_scores, len(item.requests))) for item in task.items]  # by item
     too_long = [request for request in requests if request.is_cut(scorer.length)]

@@ -9,14 +9,16 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+import numpy as np
 import torch
 from torch import Tensor
 from torch.nn import functional as F
 
 from actbench.data.corpus.end_marks import split_text
+from actbench.data.tokens.information_loss import unknown_share
 from actbench.data.tokens.tokenizer import load, special_tokens
 from actbench.errors import BadInput, Problem, RunFailed
-from actbench.evaluation.kinds import check_decoder as check_decoder  # released here
+from actbench.evaluation.kinds import check_decoder
 from actbench.evaluation.load import TOKENIZER, start_tokens
 from actbench.evaluation.text import end_marks_of
 from actbench.nn.gpt import Gpt
@@ -53,7 +55,8 @@ class Scorer:
         self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
         self.start = start_tokens(run)
         special = special_tokens(self.tokenizer)
-        self.first_tokens: list[int] = []  # of all texts that it has read
+        self._first_tokens: list[int] = []  # of all texts that it has read
+        self._first_bytes = 0  # the size of the texts that those stand for
         self._run_id = run.id
         self._end = special.end
         self.end_marks = () if special.end is None else end_marks_of(run, literal_end)
@@ -70,6 +73,11 @@ class Scorer:
         """The tokens that stand for no text. Raises BadInput if the tokenizer has none."""
         return list(self.start) or [self._id(self._before_texts)]
 
+    @property
+    def unknown_share(self) -> float:
+        """The share of the texts read so far that the tokenizer does not know."""
+        return unknown_share(self.tokenizer, np.array(self._first_tokens), self._first_bytes)
+
     def _id(self, special_token: str | None) -> int:
         token_id = None if special_token is None else self.tokenizer.token_to_id(special_token)
         if token_id is None:
@@ -84,8 +92,9 @@ class Scorer:
             if number:
                 tokens.append(self.end_of_text)
             tokens += self.tokenizer.encode(document, add_special_tokens=False).ids
-        if len(self.first_tokens) < SAMPLE:
-            self.first_tokens += tokens
+        if len(self._first_tokens) < SAMPLE:
+            self._first_tokens += tokens
+            self._first_bytes += len("".join(split_text(text, self.end_marks)).encode())
         return tokens
 
     def encode(self, context: str, continuation: str) -> Request:

@@ -1,0 +1,61 @@
+"""Removes from a corpus' training documents the text that is also held out. The held-out documents stay whole."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+
+from actbench.data.corpus.shards import ShardedCorpus
+from actbench.data.corpus.source import Document
+from actbench.data.held_out import TOLERATED_SHARE, Documents, HeldOutText
+from actbench.errors import BadInput, Problem
+from actbench.messages import NOTICE, log
+
+MIN_KEPT_SHARE = 0.1  # of a part's training text. With less, the two splits are the same text
+
+
+def decontaminated(parts: list[ShardedCorpus]) -> list[ShardedCorpus] | None:
+    """Returns the parts, read but not tokenised, without held-out text in training; None if they have none there.
+
+    Raises BadInput if little else is left.
+    """
+    held_out = HeldOutText(_documents(parts, held_out=True))
+    is_random_split = not any(part.source.held_out for part in parts)
+    share = held_out.search(_documents(parts, held_out=False), ignore_boilerplate=is_random_split)
+    # Within one corpus, equal documents get the same split. Between validation files or parts, nothing ensures that.
+    has_copies = held_out.n_copied_documents > 0 and (len(parts) > 1 or not is_random_split)
+    if share <= TOLERATED_SHARE and not has_copies:
+        return None
+
+    finding = f"{share:.1%} of the held-out text is in the training text too"
+    hint = "remove the copies, or put other text into a file valid.txt beside train.txt"
+    cleaned = [_without(held_out, part) for part in parts]
+    for before, after in zip(parts, cleaned, strict=True):
+        if after.training_bytes < MIN_KEPT_SHARE * before.training_bytes:
+            raise BadInput(Problem(f"{finding}, which has little else", before.source.name, before.key, hint))
+    name = " + ".join(part.source.name for part in parts)
+    n_removed = sum(part.training_bytes for part in parts) - sum(part.training_bytes for part in cleaned)
+    log.log(NOTICE, f"{name}: {finding}; {n_removed:,} bytes are left out of training")
+    return cleaned
+
+
+def _documents(parts: list[ShardedCorpus], *, held_out: bool) -> Documents:
+    return chain.from_iterable(part.texts_of_split(held_out=held_out) for part in parts)
+
+
+def _without(held_out: HeldOutText, part: ShardedCorpus) -> ShardedCorpus:
+    """Returns a corpus of the part's documents in use, each in the split that it has there."""
+
+    def documents(position: int | None) -> Iterator[Document]:
+        training = held_out.removed_from(partial(part.texts_of_split, held_out=False))
+        in_use = enumerate(zip(part.held_out.tolist(), part.texts(), strict=False), start=1)
+        for number, (is_held_out, blocks) in in_use:
+            document = Document(blocks if is_held_out else next(training), number, is_held_out)
+            if number > (position or 0):
+                yield document
+
+    source = replace(part.source, documents=documents)
+    folder = part.folder / "decontaminated"
+    cleaned = replace(part, source=source, folder=folder, max_tokens=None, cut_size=0, threshold=0.0)
+    cleaned.read()
+    return cleaned

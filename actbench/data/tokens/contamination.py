@@ -1,0 +1,47 @@
+"""Measures how much of a tokenised text is in a corpus' training tokens, where those cannot be changed any more."""
+
+from collections.abc import Iterator
+
+import numpy as np
+from tokenizers import Tokenizer, models
+
+from actbench.data.corpus.end_marks import split_blocks
+from actbench.data.held_out import Documents, HeldOutText
+from actbench.data.tokens import token_files
+from actbench.data.tokens.token_files import Packed
+from actbench.data.tokens.tokenizer import end_of_text_id, vocabulary_size
+from actbench.messages import NOTICE, log
+
+SLOW_TOKENS = 200_000_000  # searching more takes long enough for a message
+_END = "\0"  # spells the end-of-text token
+# How byte-level BPE writes a space, a line feed, a tab and a carriage return, and SentencePiece a space.
+_WITHOUT_SPACES = str.maketrans("", "", "\u0120\u010a\u0109\u010d\u2581")
+
+
+def share_in_training(text: Packed, train: Packed, tokenizer: Tokenizer, *, ignore_boilerplate: bool = False) -> float:
+    """Returns the share of the text that the training tokens have, as `HeldOutText.search`. Both are 1-D."""
+    if len(train) > SLOW_TOKENS:
+        log.log(NOTICE, f"searching {len(train):,} training tokens for held-out text")
+    spellings = _spellings(tokenizer)
+    held_out = HeldOutText(_documents(text, spellings))
+    return held_out.search(_documents(train, spellings), ignore_boilerplate=ignore_boilerplate)
+
+
+def _spellings(tokenizer: Tokenizer) -> np.ndarray:
+    """Returns each id's letters (vocabulary,). Unlike the ids, they stay the same when a text's spacing changes."""
+    is_wordpiece = isinstance(tokenizer.model, models.WordPiece)
+    spellings = np.full(vocabulary_size(tokenizer), "", object)
+    for token, number in tokenizer.get_vocab().items():
+        spellings[number] = token.removeprefix("##") if is_wordpiece else token.translate(_WITHOUT_SPACES)
+    if (end := end_of_text_id(tokenizer)) is not None:
+        spellings[end] = _END
+    return spellings
+
+
+def _documents(tokens: Packed, spellings: np.ndarray) -> Documents:
+    def blocks() -> Iterator[str]:
+        for start in range(0, len(tokens), token_files.READ_AT_ONCE):
+            ids = np.asarray(tokens[start : start + token_files.READ_AT_ONCE])
+            yield "".join(spellings[ids].tolist())
+
+    return split_blocks(blocks(), [_END])

@@ -1,0 +1,89 @@
+"""Finds the tokens that a finished run was trained on, and how much of a text is among them."""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus
+from actbench.data import cache
+from actbench.data.corpus.builtin import how_to_restore
+from actbench.data.facts import TokenFacts
+from actbench.data.tokens.contamination import share_in_training
+from actbench.data.tokens.packing import TokenData, cached_tokens, prepare
+from actbench.data.tokens.token_files import Packed
+from actbench.data.tokens.tokenizer import load
+from actbench.errors import BadInput, Problem
+from actbench.evaluation.load import TOKENIZER
+from actbench.messages import muted
+from actbench.store import Run
+
+
+def lineage(run: Run) -> Iterator[Run]:
+    """Yields the run and those that it was trained further from, as far as they exist and their corpus is known."""
+    while run.manifest and not run.imported:
+        yield run
+        if run.recipe.start is None:
+            return
+        run = Run(Path(run.recipe.start.run))
+
+
+def tokens_hash(run: Run) -> str:
+    """Returns the `hash` of the run's TokenData."""
+    return run.info["data"].get("tokens_hash", run.info["data"]["hash"])
+
+
+def tokens_of(run: Run, *, download: bool = True) -> TokenData:
+    """Returns the tokens that the run was trained and validated on: from the cache, or packed again.
+
+    Raises BadInput if its corpus is gone or has changed, or is on the hub and `download` is false.
+    """
+    *_, first = (ancestor for ancestor in lineage(run) if tokens_hash(ancestor) == tokens_hash(run))
+    recorded: Mapping[str, Any] = run.info["data"]
+    if data := cached_tokens(tokens_hash(run)):
+        of_run = {key: recorded[key] for key in ("corpus", "parts") if key in recorded}
+        return replace(data, facts=cast(TokenFacts, {**data.facts, **of_run}))
+
+    recipe = first.recipe
+    if not download and any(isinstance(part, HubCorpus) for part in getattr(recipe.corpus, "parts", [recipe.corpus])):
+        raise BadInput(Problem(f"the corpus of {run.id} is not in the cache"))
+    settings = recipe.tokenizer
+    if settings.file is not None:  # which may have been moved or removed
+        settings = settings.model_copy(update={"file": str(run.file(TOKENIZER))})
+    data = prepare(recipe.corpus, settings, recipe.validation.fraction)
+    if data.hash != tokens_hash(run):  # a run that is older than `literal_end_of_text` read every text that way
+        with muted():
+            data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction)
+    if data.hash != tokens_hash(run):
+        changed = "has changed since it was trained, or is now read or split differently"
+        hint = "name a text with --corpus"
+        if recipe.corpus.source == "builtin":
+            hint += f"; {how_to_restore(run)}"
+        raise BadInput(Problem(f"the corpus of {run.id} {changed}", hint=hint))
+    return data
+
+
+def _read_literally(corpus: Corpus) -> Corpus:
+    if isinstance(corpus, MixtureCorpus):
+        return corpus.model_copy(update={"parts": [_read_literally(part) for part in corpus.parts]})
+    if isinstance(corpus, FilesCorpus | HubCorpus):
+        return corpus.model_copy(update={"literal_end_of_text": True})
+    return corpus
+
+
+def trained_share(run: Run, text: Callable[[], Packed], text_hash: str, *, is_held_out: bool = False) -> float | None:
+    """Returns the share of a text that is in the run's own training tokens; None if those are not to be had.
+
+    `text` gives the tokens, and is called only if the cache lacks the result. `is_held_out` says that they were split
+    off a corpus, whose boilerplate then does not count.
+    """
+    key = [tokens_hash(run), text_hash, is_held_out, "trained share"]
+    if remembered := cache.recall(key):
+        return float(remembered)
+    try:
+        train = tokens_of(run, download=False).train
+    except BadInput:
+        return None
+    share = share_in_training(text(), train, load(run.file(TOKENIZER)), ignore_boilerplate=is_held_out)
+    cache.remember(key, str(share))
+    return share

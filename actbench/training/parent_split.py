@@ -1,0 +1,95 @@
+"""Further training never validates on text that an earlier run of the same model was trained on."""
+
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from actbench.config import Recipe
+from actbench.data.corpus.split_names import validation_files
+from actbench.data.held_out import TOLERATED_SHARE
+from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe, source_facts
+from actbench.errors import BadInput, Problem
+from actbench.evaluation.training_data import lineage, tokens_hash, tokens_of, trained_share
+from actbench.messages import NOTICE, log
+from actbench.store import Run
+
+
+def prepare_with_parent(recipe: Recipe) -> tuple[Recipe, TokenData, dict[str, ValidationSet]]:
+    """As `prepare_recipe`, but a corpus that the run to start from has read keeps that run's split.
+
+    Also returns the recipe with that split. Raises BadInput for validation text that the model was trained on.
+    """
+    if recipe.start is None:
+        return recipe, *prepare_recipe(recipe)
+    ancestors = list(lineage(Run(Path(recipe.start.run))))
+    sources = source_facts(recipe.corpus)
+    relatives = [run for run in ancestors if _texts_of(run) & _training_texts(sources)]
+    if relatives and not all(map(_held_out_files, sources)):
+        recipe = _with_fraction_of(relatives[0], recipe)
+    tokens, sets = prepare_recipe(recipe)
+
+    for run in relatives[:1]:
+        is_same_corpus = run.recipe.corpus == recipe.corpus and _texts_of(run) == _training_texts(sources)
+        if is_same_corpus and (_held_out_share(run, tokens) or 0) > TOLERATED_SHARE:
+            tokens = tokens_of(run)  # under `max_tokens`, training the tokenizer had a say in the split
+
+    for run in ancestors:
+        shares = {"corpus": _held_out_share(run, tokens)}
+        for name, text in sets.items():
+            shares[f"validation.sets.{name}"] = _share_of_set(run, text)
+        _check(run, shares, is_relative=run in relatives)
+    return recipe, tokens, sets
+
+
+def _with_fraction_of(run: Run, recipe: Recipe) -> Recipe:
+    fraction = run.recipe.validation.fraction
+    if fraction != recipe.validation.fraction:
+        change = f"validation.fraction {fraction:g}, not {recipe.validation.fraction:g}"
+        log.log(NOTICE, f"using the split of {run.id}, which has read this corpus: {change}")
+    return recipe.model_copy(update={"validation": recipe.validation.model_copy(update={"fraction": fraction})})
+
+
+def _held_out_share(run: Run, tokens: TokenData) -> float | None:
+    """The share of the held-out tokens that the run was trained on; None if that is not known."""
+    if tokens.hash == tokens_hash(run):
+        return 0.0
+    return trained_share(run, lambda: tokens.validation, tokens.hash, is_held_out=True)
+
+
+def _share_of_set(run: Run, text: ValidationSet) -> float | None:
+    return trained_share(run, lambda: text.tokens, text.facts["hash"])
+
+
+def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -> None:
+    """`shares` are those of each validation text, by its key, that the run was trained on."""
+    for key, share in shares.items():
+        if share is not None and share > TOLERATED_SHARE:
+            message = f"{run.id} was trained on {share:.0%} of the validation text"
+            raise BadInput(Problem(message, key=key, hint="validate on other text, as a valid.txt beside train.txt"))
+    if is_relative and shares["corpus"] is None:
+        message = f"{run.id} has read a part of this corpus, and its own corpus is needed to tell which text"
+        raise BadInput(Problem(message, key="corpus", hint="put that corpus back where the run's recipe names it"))
+    if None in shares.values():
+        log.log(NOTICE, f"the corpus of {run.id} is not on this machine, so it is not searched for validation text")
+
+
+def _texts_of(run: Run) -> set[str]:
+    data: Mapping[str, Any] = run.info["data"]
+    corpus = data.get("corpus", {})
+    return _training_texts(corpus.get("parts", [corpus]))
+
+
+def _training_texts(sources: Iterable[Mapping[str, Any]]) -> set[str]:
+    """Names what the sources give to train on: a file by its hash, a data set by its ID, or the built-in corpus."""
+    texts = set()
+    for source in sources:
+        if "files" not in source:
+            texts.add(f"{source.get('source')} {source.get('dataset')}")
+            continue
+        held_out = _held_out_files(source)
+        texts |= {file["sha256"] for number, file in enumerate(source["files"]) if number not in held_out}
+    return texts
+
+
+def _held_out_files(source: Mapping[str, Any]) -> tuple[int, ...]:
+    return validation_files([Path(file["path"]) for file in source.get("files", ())])

@@ -1,0 +1,66 @@
+"""Further training never validates on text that the run to start from was trained on."""
+
+import json
+import shutil
+
+import numpy as np
+import pytest
+
+from actbench.evaluation.training_data import tokens_of
+from actbench.training.plan import plan
+from actbench.training.pretrain import pretrain
+from actbench.training.warm_start import warm_start_recipe
+from support.faults import refusal
+from support.pretraining import train
+from support.tiny import prose
+
+
+@pytest.fixture
+def further(tiny_recipe, tmp_path):
+    """Plans to train a run further, with a recipe that has these sections."""
+
+    def planned(parent, **sections):
+        return plan(warm_start_recipe(tiny_recipe("gpt", **sections), [], parent), tmp_path / "runs")
+
+    return planned
+
+
+@pytest.mark.parametrize("fraction", [0.05, 0.3])
+def test_a_child_on_the_same_corpus_has_its_parents_split(further, decoder, fraction):
+    child = further(decoder, validation={"fraction": fraction})
+    assert child.recipe.validation.fraction == 0.1 and child.tokens.hash == decoder.info["data"]["hash"]
+
+
+def test_it_has_that_split_under_max_tokens_too(further, tiny_recipe, write):
+    corpus = {"files": [str(write(prose(0, 20_000), "book.txt"))], "max_tokens": 8000}
+    parent = train(tiny_recipe("gpt", corpus=corpus), "budget.steps=1")
+    assert np.array_equal(further(parent, corpus=corpus).tokens.validation, tokens_of(parent).validation)
+
+
+def test_a_child_on_other_text_keeps_its_own_fraction(further, decoder, write):
+    corpus = {"files": [str(write(prose(0, 3000), "other.txt"))]}
+    assert further(decoder, corpus=corpus, validation={"fraction": 0.3}).recipe.validation.fraction == 0.3
+
+
+def test_the_parents_training_text_is_refused_for_validation_in_any_form(further, decoder, corpus_file, write):
+    texts = [json.loads(line)["text"] for line in corpus_file.read_text().splitlines()]
+    joined = {"files": [str(write("\n\n".join(texts), "joined.txt"))]}
+    assert f"corpus: {decoder.id} was trained on" in refusal(lambda: further(decoder, corpus=joined))
+    other = {"files": [str(write(prose(0, 3000), "other.txt"))]}
+    sets = {"sets": {"old": joined["files"]}}
+    assert "validation.sets.old: " in refusal(lambda: further(decoder, corpus=other, validation=sets))
+
+
+def test_a_grandparent_counts_too(further, decoder, corpus_file, write):
+    other = {"files": [str(write(prose(0, 3000), "other.txt"))]}
+    child = pretrain(further(decoder, corpus=other, budget={"steps": 1}), resume=False)
+    assert further(child, validation={"fraction": 0.3}).tokens.hash == decoder.info["data"]["hash"]
+
+
+def test_a_shared_file_is_refused_if_the_parents_corpus_is_gone(further, tiny_recipe, write, monkeypatch, tmp_path):
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "cache"))
+    first, second = (write(prose(seed, 3000), f"{seed}.txt") for seed in (0, 1))
+    parent = train(tiny_recipe("gpt", corpus={"files": [str(first), str(second)]}), "budget.steps=1")
+    shutil.rmtree(tmp_path / "cache")
+    second.unlink()
+    assert "its own corpus is needed" in refusal(lambda: further(parent, corpus={"files": [str(first)]}))
