@@ -225,7 +225,11 @@ def _models(options: AnalysisOptions) -> dict[str, Run]:
 
 def _check_one_corpus(runs: list[Run]) -> None:
     """Raises BadInput if the runs' held-out data are from different corpora, so that their rows would not compare."""
-    run_of = {_contents(run.info["data"]["corpus"]): run.id for run in runs if "corpus" in run.info["data"]}
+    run_of = {}
+    for run in runs:
+        data: Mapping[str, Any] = run.info["data"]
+        if "corpus" in data:  # a published model has none
+            run_of[_contents(data["corpus"])] = run.id
     if len(run_of) > 1:
         first, second, *_ = run_of.values()
         message = f"{first} and {second} were trained on different corpora, so their held-out data differ"

@@ -340,7 +340,7 @@ def rank_history_table(history: Sequence[Mapping[str, object]]) -> Table:
 
 def plot_rank_history(history: Sequence[Mapping[str, object]], runs: Sequence[Run], path: Path) -> None:
     """Draws each run's ranks during training, averaged over layers."""
-    label_of = {}
+    label_of: dict[str, str] = {}
     for name, variant in named_variants(cohorts(runs)).items():
         label_of |= {run.id: name for run in (*variant.runs.values(), *variant.repeats)}
     colour_of = colours((label_of[run.id], run.activation) for run in runs)

@@ -50,7 +50,8 @@ from actbench.training.hf.conversion import (
     write_config,
 )
 from actbench.training.hf.export_code import write_code
-from actbench.training.hf.model_card import model_card, origin_of
+from actbench.training.hf.model_card import model_card
+from actbench.training.lineage import origin_of
 
 # The values of model settings that `transformers` can represent.
 SUPPORTED: dict[str, tuple[Any, ...]] = {

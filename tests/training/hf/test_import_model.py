@@ -4,6 +4,7 @@ import json
 
 import pytest
 import torch
+from safetensors.torch import load_file
 
 from actbench.activations import create
 from actbench.analysis.two_runs import compare
@@ -18,6 +19,7 @@ from actbench.messages import sent_to
 from actbench.study.estimate import estimate
 from actbench.study.status import status
 from actbench.training.hf.conversion import read_config
+from actbench.training.hf.export_model import export_model
 from actbench.training.hf.import_model import plan_checkpoint
 from actbench.training.warm_start import warm_start_recipe
 from support import squad_files
@@ -81,6 +83,8 @@ def test_a_bare_encoder_gets_a_new_head_that_is_not_taken_for_a_trained_one(tmp_
     assert again.manifest["files"]["model.safetensors"] == run.manifest["files"]["model.safetensors"]
     assert "was imported without a masked-LM head" in refusal(plan_perplexity, run, ["text.txt"], tmp_path)
     (text := tmp_path / "text.txt").write_text(TEXT)
+    export_model(run, tmp_path / "copy")
+    assert not [name for name in load_file(tmp_path / "copy" / "model.safetensors") if name.startswith("cls.")]
     assert "has no masked-LM head" in refusal(plan_analysis, run, "units", [str(text)], tmp_path)
     options = ["--corpus", text, "--sequences", 1, "--runs", tmp_path, "-o", tmp_path / "activity.svg", "--json"]
     facts = json.loads(command("analyze", "activity", run.folder, *options).stdout)
