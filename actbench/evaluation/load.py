@@ -8,9 +8,8 @@ from safetensors import SafetensorError
 from safetensors.torch import load_model
 from torch import nn
 
-from actbench.activations.custom.sources import is_updated
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
-from actbench.config.placement import placement, short_name, with_copied_files
+from actbench.config.placement import with_copied_files
 from actbench.config.reading.resolve import read_recorded_settings
 from actbench.data.tasks.base import Task
 from actbench.data.tasks.encoding import decoder_tokenizer, encoder_tokenizer
@@ -19,7 +18,6 @@ from actbench.data.tokens.tokenizer import encoder_specials, special_tokens
 from actbench.data.tokens.tokenizer import load as load_tokenizer
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.kinds import check_keeps_weights, check_pretrained
-from actbench.messages import log
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton
 from actbench.nn.corrected import as_trained
@@ -28,6 +26,7 @@ from actbench.nn.heads import Classifier, Spans
 from actbench.nn.init import initialize_head
 from actbench.store import Run
 from actbench.store.cuda import has_cuda
+from actbench.store.installed_code import check_installed_code
 from actbench.store.schema import TaskRecord
 
 if TYPE_CHECKING:
@@ -164,16 +163,8 @@ def check_reads_text(run: Run) -> None:
         raise BadInput(Problem(message, hint="actbench runs show gives its validation_accuracy"))
 
 
-def _warn_of_updates(run: Run) -> None:
-    code = run.info.get("code", {})
-    placed = placement(recipe_of(run).model)
-    updated = {short_name(spec.name) for slot, spec in placed.items() if is_updated(spec.name, code.get(slot, ""))}
-    for name in sorted(updated):
-        log.warning(f"the installed code of {name} has changed since {run.id} was trained, so its results may differ")
-
-
 def _load_weights(model: nn.Module, run: Run) -> None:
-    _warn_of_updates(run)
+    check_installed_code(run)
     try:
         load_model(model, run.file(WEIGHTS))
     except (SafetensorError, RuntimeError) as error:

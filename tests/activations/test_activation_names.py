@@ -83,7 +83,7 @@ def test_a_run_opens_with_changed_installed_code_only_once_that_is_accepted(pack
     run = train(tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1")
     assert slot_curves(run)
     package.write_text("def double(x):\n    return x + x\n")
-    assert "has changed since" in refusal(slot_curves, run)
+    assert "has changed since" in refusal(load, run) == refusal(slot_curves, run)
     command("runs", "trust", "--updated-code", run.folder)
     assert slot_curves(run) and load(run)
     package.write_text("def double(x):\n    return 3 * x\n")
