@@ -238,7 +238,7 @@ def test_a_sentencepiece_model_is_read(tmp_path, algorithm):
         encoded.tokens == ["\u2581the", "\u2581", "he", "<0x21>"] and tokenizer.decode([1, *encoded.ids]) == "the he!"
     )
     file.write_bytes(sentencepiece_model(algorithm)[:-3])
-    assert "is no whole SentencePiece model" in refusal(tokenizing.load, file)
+    assert "cannot be read as a tokenizer" in refusal(tokenizing.load, file)
 
 
 def test_a_start_token_keeps_documents_apart_where_the_files_have_no_end_token(recipe):

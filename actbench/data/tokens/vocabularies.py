@@ -36,14 +36,13 @@ def from_meta(content: bytes) -> Tokenizer:
 
 
 def from_sentencepiece(content: bytes) -> tuple[Tokenizer, SpecialTokens]:
-    """Returns the tokenizer of a SentencePiece model, BPE or unigram, and its special tokens. Raises ValueError."""
-    from google.protobuf.message import DecodeError
+    """Returns the tokenizer of a SentencePiece model, BPE or unigram, and its special tokens.
+
+    Raises ValueError, or protobuf's DecodeError.
+    """
     from transformers.convert_slow_tokenizer import import_protobuf
 
-    try:
-        model = import_protobuf().ModelProto.FromString(content)
-    except DecodeError:
-        raise ValueError("it is no whole SentencePiece model") from None
+    model = import_protobuf().ModelProto.FromString(content)
     if not model.pieces:
         raise ValueError("it is no SentencePiece model")
     tokens = [piece.piece for piece in model.pieces]
