@@ -65,7 +65,10 @@ def _problem(key: str, errors: list[Any], model: type[BaseModel]) -> Problem:
         hint = nearest(key, list(model.model_fields)) or "this activation has no options"
         return Problem("unknown option", key=key, hint=hint)
     if first["type"] == "missing":
-        return Problem("missing", key=key, hint="this option is required", kind="no option")
+        hint = "this option is required"
+        if model.model_fields[key].annotation is Any:
+            hint += "; if it is the second input of a gated function, annotate it with Tensor"
+        return Problem("missing", key=key, hint=hint, kind="no option")
     if first["type"] == "needs_python_object":
         return Problem("no recipe can give a value of its type", key=key, hint="leave it out")
     messages = dict.fromkeys(error["msg"].replace("valid array", "list") for error in errors)

@@ -1,6 +1,14 @@
 """Wraps a plain nn.Module or function as an activation, so that published code works unchanged.
 
-Its input layout, and whether it is gated, are detected by calling it on example inputs.
+It is called on example values, and the first rule that applies says how it takes its input:
+
+1. One input, if it keeps the shape of (N, F), (1, N, F), (N, F, 1) or (N, F, 1, 1).
+2. A gate and a value, if it is linear in the value. They are two arguments, or the halves or the alternating features
+   of one. Either may come first.
+3. A gate and a value, if each of their features mostly changes the same feature of the output. The first is the gate,
+   unless the second is called so. f(x, beta) passes this test too, so `_second_is_input` reads a function's signature.
+
+If no rule applies, `faults.smoke_test` refuses it, with the error that it raises on a matrix (N, F).
 """
 
 import contextlib
@@ -9,7 +17,7 @@ import functools
 import inspect
 import itertools
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar
 
 import torch
@@ -39,6 +47,8 @@ GATE_AND_VALUE: tuple[Layout, ...] = (  # from gate and value, each (N, F): sepa
     lambda gate, value: (torch.stack((gate, value), -1).flatten(-2),),
     lambda gate, value: (torch.stack((value, gate), -1).flatten(-2),),
 )
+MATRIX, SEQUENCE = ONE_INPUT[:2]
+GATE_FIRST, VALUE_FIRST = GATE_AND_VALUE[:2]
 WIDTH = 12  # of the example inputs
 WIDE = 448  # is tried next: it suits functions that take the top 100, say, or use 32 groups
 BLOCK_WIDTH = 32  # at which a whole block is tried
@@ -56,7 +66,7 @@ class Plain(Activation):
 
     _wraps_plain_code: ClassVar[bool] = True  # for `is_plain`, which cannot import this class
     call: ClassVar[Callable[..., Tensor]]  # the user's function, as a method
-    arguments: ClassVar[Layout] = staticmethod(ONE_INPUT[0])
+    arguments: ClassVar[Layout] = staticmethod(MATRIX)
     noisy: ClassVar[bool] = False  # draws random numbers in training
     in_place: ClassVar[bool] = False  # overwrites its input
     nonlinear_gate: ClassVar[bool] = False  # gated, and linear in neither input; options may take such a gate away
@@ -104,10 +114,9 @@ class Plain(Activation):
     @classmethod
     def working_width(cls, options: Mapping[str, Any], preferred: int) -> int:
         """An F at which it works; falls back to `preferred` if none is found."""
-        with on_cpu(), torch.no_grad(), contextlib.suppress(Exception):
+        with _probing():
             variant = cls.for_options(options)
-            with isolated():
-                _, width, _ = _first_fit(variant, options, [variant.arguments], preferred)
+            _, width, _ = _first_fit(variant, options, [variant.arguments], preferred)
             return width
         return preferred
 
@@ -171,9 +180,9 @@ def _wrap_module_class(original: type[Any], name: str, body: dict[str, Any]) -> 
 
 def _with_named_gate(cls: type[Any], inputs: list[inspect.Parameter]) -> type[Plain]:
     """Where linearity does not tell, the gate is the first input, unless the second is called so."""
-    is_separate = cls.nonlinear_gate and cls.arguments is GATE_AND_VALUE[0]
+    is_separate = cls.nonlinear_gate and cls.arguments is GATE_FIRST
     if is_separate and len(inputs) > 1 and _is_named(inputs[1], GATE_NAMES):
-        cls.arguments = staticmethod(GATE_AND_VALUE[1])
+        cls.arguments = staticmethod(VALUE_FIRST)
     return cls
 
 
@@ -192,15 +201,14 @@ def _wrap_block(original: type[nn.Module], name: str, options: Mapping[str, Any]
         "__init__": _constructor(original, parameters_of(original)),
         "module_class": original,
         "call": call,
-        "arguments": staticmethod(ONE_INPUT[1]),
+        "arguments": staticmethod(SEQUENCE),
         **dict.fromkeys(("whole_row", "noisy", "in_place"), True),  # a matrix of zeros would hide these from a test
     }
     cls: Any = type(name, (Plain,), body)
-    as_rows, as_sequence, *_ = ONE_INPUT
-    with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):  # `create` reports the error
+    with _probing():
         block: Any = construct_custom(cls, options, BLOCK_WIDTH).eval()
-        if not _fits(block.call, as_sequence, BLOCK_WIDTH) and _fits(block.call, as_rows, BLOCK_WIDTH):
-            cls.arguments = staticmethod(as_rows)
+        if not _fits(block.call, SEQUENCE, BLOCK_WIDTH) and _fits(block.call, MATRIX, BLOCK_WIDTH):
+            cls.arguments = staticmethod(MATRIX)
     return cls
 
 
@@ -222,19 +230,23 @@ def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]
         cls = class_with(arguments[1:])
         if cls.gated and not cls.nonlinear_gate:
             return cls
-        if cls.gated and _takes_two_tensors(function, cls):
+        if cls.gated and _second_is_input(function, cls):
             return class_with([arguments[0].replace(default=None), *arguments[1:]])  # a recipe may still set it
     return class_with(arguments)
 
 
-def _takes_two_tensors(function: Callable[..., Any], gated: type[Plain]) -> bool:
-    """Tells f(g, v) from f(x, beta), which accepts two tensors too and must not become a gate if beta is forgotten."""
+def _second_is_input(function: Callable[..., Any], gated: type[Plain]) -> bool:
+    """Tells f(g, v) from f(x, beta), which accepts two tensors too and must not become a gate if beta is forgotten.
+
+    The second argument is an input if it is annotated as a Tensor, if the two are named like a gate and a value, or if
+    it has no annotation and the function fails on a number. Otherwise it is an option, which the recipe must set.
+    """
     first, second, *_ = parameters_of(function)
     if "Tensor" in str(second.annotation) or (first.name, second.name) == ("a", "b"):
         return True
     if _is_named(first, GATE_NAMES) or _is_named(second, GATE_NAMES | VALUE_NAMES):
         return True
-    with on_cpu(), isolated(), contextlib.suppress(Exception):
+    with _probing():
         function(_example(WIDTH)[0], 2, **_example_options(gated))
         return False
     return second.annotation is second.empty
@@ -268,13 +280,20 @@ def _constructor(function: Callable[..., Any], options: list[inspect.Parameter])
     return __init__
 
 
+@contextlib.contextmanager
+def _probing() -> Iterator[None]:
+    """Tries out a user's code on the CPU. An error ends the body silently: `create` meets it again, and reports it."""
+    with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):
+        yield
+
+
 def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> type[Any]:
     """Detects the input layout and behaviour on an example and sets them on the class, unless no layout fits.
 
     Without `options`, it is constructed with its defaults.
     """
     layouts = (cls.arguments, *ONE_INPUT, *GATE_AND_VALUE)
-    with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):  # `create` reports the error
+    with _probing():
         try:
             module, width, layout = _first_fit(cls, options or _example_options(cls), layouts)
         except ValueError:
@@ -325,9 +344,8 @@ def _first_fit(
 
     The sizes of the module's parameters and buffers are tried too, to find the width of a fixed-width module.
     """
-    # Linearity comes first, because it shows which input is the value.
     for fits, width in itertools.product((_fits, _fits_as_any_gate), (preferred, WIDE)):
-        with contextlib.suppress(Exception):
+        with contextlib.suppress(Exception):  # its constructor may refuse this width
             module: Any = construct_custom(cls, options, width).eval()
             sizes: set[int] = set()
             for tensor in module.state_dict().values():
@@ -347,17 +365,27 @@ def _example(width: int) -> list[Tensor]:
     return [torch.sin(steps + start) for start in (0.3, 1.1)]
 
 
+def _false_on_error(rule: Callable[..., bool]) -> Callable[..., bool]:
+    """A rule does not apply to a layout on which the user's code raises."""
+
+    def applies(*arguments: Any) -> bool:
+        with contextlib.suppress(Exception):
+            return rule(*arguments)
+        return False
+
+    return applies
+
+
+@_false_on_error
 def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
-    """Whether the function accepts this input layout; a gated function must be linear in the value."""
+    """Rules 1 and 2: whether the function keeps the shape of one input, or is linear in the value."""
     x, value = _example(width)
-    with contextlib.suppress(Exception):
-        if layout in ONE_INPUT:
-            (argument,) = layout(x)
-            return function(argument).shape == argument.shape
-        at_0, at_1, at_2 = (function(*layout(x.clone(), times * value)) for times in range(3))
-        is_linear = torch.allclose(at_0 + at_2, 2 * at_1, atol=1e-5) and not torch.allclose(at_0, at_1)
-        return at_1.shape == x.shape and is_linear
-    return False
+    if layout in ONE_INPUT:
+        (argument,) = layout(x)
+        return function(argument).shape == argument.shape
+    at_0, at_1, at_2 = (function(*layout(x.clone(), times * value)) for times in range(3))
+    is_linear = torch.allclose(at_0 + at_2, 2 * at_1, atol=1e-5) and not torch.allclose(at_0, at_1)
+    return at_1.shape == x.shape and is_linear
 
 
 def _open_gate(function: Callable[..., Tensor], inputs: Tensor | Sequence[Tensor]) -> None:
@@ -371,18 +399,17 @@ def _open_gate(function: Callable[..., Tensor], inputs: Tensor | Sequence[Tensor
                 x[:, 1] += step
 
 
+@_false_on_error
 def _fits_as_any_gate(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
-    """Whether a feature of either input moves the same feature of the output most. A norm moves the others too."""
+    """Rule 3: whether a feature of either input moves the same output feature most. A norm moves the others too."""
     if layout in ONE_INPUT:
         return False
     inputs = torch.stack(_example(width)).abs()  # positive, so that most gates are open
-    with contextlib.suppress(Exception):
-        _open_gate(lambda *pair: function(*layout(*pair)), inputs)
-        for moved in range(2):
-            step = torch.zeros_like(inputs)
-            step[moved, :, 1] = 3
-            change = function(*layout(*(inputs + step))) - function(*layout(*(inputs - step)))
-            if change.shape != inputs[0].shape or change.abs().sum(0).argmax() != 1:
-                return False
-        return True
-    return False
+    _open_gate(lambda *pair: function(*layout(*pair)), inputs)
+    for moved in range(2):
+        step = torch.zeros_like(inputs)
+        step[moved, :, 1] = 3
+        change = function(*layout(*(inputs + step))) - function(*layout(*(inputs - step)))
+        if change.shape != inputs[0].shape or change.abs().sum(0).argmax() != 1:
+            return False
+    return True

@@ -53,7 +53,8 @@ def test_a_second_argument_can_still_be_an_option(write):
     file = write("def f(x, v): return (v * x).tanh()\ndef swish(x, beta): return x * (beta * x).sigmoid()", "gate.py")
     assert create(f"{file}:f").gated and not create(f"{file}:f", v=2).gated
     assert widths(gpt_section(activation=act(f"{file}:f", v=2))) == widths(gpt_section())
-    assert option_problems(f"{file}:swish", {})[0][:2] == ("beta", "missing")
+    key, message, hint = option_problems(f"{file}:swish", {})[0]
+    assert (key, message) == ("beta", "missing") and "Tensor" in hint
 
 
 def test_the_smaller_of_two_halves_gets_halves_except_in_a_run_that_was_stored_with_alternating_features(write):

@@ -245,7 +245,7 @@ def test_layout_and_behaviour_are_detected_with_the_options():
 
 
 def test_a_functions_arguments_are_its_options():
-    assert option_problems("plain.py:leaky", {}) == [("slope", "missing", "this option is required")]
+    assert [problem[:2] for problem in option_problems("plain.py:leaky", {})] == [("slope", "missing")]
     assert option_problems("plain.py:interleaved", {"limits": 1.0})[0][2] == "did you mean 'limit'?"
 
 
