@@ -167,18 +167,6 @@ class Activation(nn.Module):
         """The only F at which the activation works; None if any F works."""
         return None
 
-    # Activations written for earlier versions may define a manual backward pass, `gradients`, using the two methods
-    # below. It is ignored: autograd is as fast once compiled.
-    gradients: Callable[..., Sequence[Tensor]] | None = None
-
-    def has_gradients(self) -> bool:
-        """Whether there are `gradients`."""
-        return self.gradients is not None
-
-    def not_frozen(self, **by: Tensor) -> list[Tensor]:
-        """Takes gradients by parameter name and returns the ones whose parameter is trainable."""
-        return [by[name] for name, parameter in self.named_parameters(recurse=False) if parameter.requires_grad]
-
 
 class ElementwiseActivation(Activation):
     """An element-wise function with coefficients per layer, per group of channels or per channel.
