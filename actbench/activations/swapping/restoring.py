@@ -23,10 +23,7 @@ from actbench.files import user_path
 
 LOAD_WEIGHTS = "after restore, load its weights with load_state_dict or safetensors.torch.load_model"
 OTHER_WEIGHTS = 0.2  # a relative error that no cast explains
-NEEDS_RESTORE = (
-    "this model was saved with swapped activations: import actbench, and load it with "
-    "actbench.restore(from_pretrained(FOLDER), FOLDER)"
-)
+NEEDS_RESTORE = "use actbench.restore(from_pretrained(FOLDER), FOLDER), because the activations were swapped"
 SEVERAL_ADAPTERS = Problem(
     "the model has several adapters, so it is unclear which one the activations are for",
     hint="restore the first adapter into the base model; load_adapter then brings the others' activations",
@@ -55,7 +52,7 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
                 if not trust_code:
                     refuse_code(record, "pass trust_code=True")
                 slot = _find_slot(slots, record, prefix.removesuffix("."))
-                if is_folder and not activations:
+                if is_folder and not of_adapter and not activations:  # peft loads an adapter's matrices later
                     _check_matrices(slot, state, prefix)
                 activations[slot] = rebuild(record, state, prefix)
                 if of_adapter and not PEFT_COPY.search(slot.name):

@@ -183,3 +183,16 @@ def test_frozen_coefficients_are_reported_only_where_something_else_learns():
     model.head.requires_grad_()
     with pytest.warns(UserWarning, match="are frozen"):
         actbench.parameter_groups(model, lr=1e-3)
+
+
+def test_an_adapter_may_hold_whole_blocks_whose_matrices_have_changed(tmp_path):
+    base, batch = build("llama")
+    model = with_lora(base, "q_proj", modules_to_save=["mlp"])
+    reference = logits(model, batch)
+    assert len(actbench.swap(model, "relu2").replaced) == 2
+    base.model.layers[0].mlp.gate_proj.weight.data *= 2
+    with model.disable_adapter():
+        assert torch.equal(logits(model, batch), reference)
+    model.save_pretrained(tmp_path)
+    loaded = PeftModel.from_pretrained(actbench.restore(build("llama")[0], tmp_path), tmp_path)
+    torch.testing.assert_close(logits(loaded, batch), logits(model, batch))
