@@ -9,7 +9,6 @@ from study_tables import RESULTS, by_seed, read_rows, tested_alone
 from actbench.report.figures.drawing import MUTED, save, style
 from actbench.report.numbers import count
 
-MARGIN = 0.005  # of the long runs, as their studies state it
 LENGTHS = {"first look": "gpt-quiet", "long runs": "gpt-lasting"}  # each one's model
 MARKERS = {"first look": ("o", "#bbbbbb"), "long runs": ("o", "#0072b2"), "published": ("x", "black")}
 AT_57M = "gongyisheng/pretrain"
@@ -110,7 +109,7 @@ def _of_length() -> pd.DataFrame:
     table.index = table["activation"].map(TITLES) + " minus " + table["against"].map(TITLES)
     for length, model in LENGTHS.items():
         tests = [tested_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
-        table[length] = [test.mean for test in tests]
+        table[length] = [test.difference.mean for test in tests]
     return table
 
 

@@ -4,14 +4,14 @@ import pandas as pd
 from league_tables import matched
 from study_tables import RESULTS, at_most, by_seed, markdown, read_rows, stated, tested_together, verdict
 
-from actbench.analysis.statistics import Difference
+from actbench.analysis.findings import Finding
 from actbench.report.numbers import difference_cell
 
 BASELINE = "swiglu"
 STEP = "bounded_swiglu (after_silu=True, limit=7.0)"
 TITLES = {
     BASELINE: "SwiGLU",
-    "bounded_swiglu": "DeepSeek-V4, GLM-5: `bounded_swiglu`",
+    "bounded_swiglu": "DeepSeek-V4, GLM-5.3-Flash: `bounded_swiglu`",
     STEP: "Step 3.7: `bounded_swiglu(limit=7, after_silu=true)`",
     "situ_glu": "Kimi K3: `situ_glu`",
     "sssglu": "Apertus 2: `sssglu`",
@@ -54,5 +54,5 @@ def tables() -> dict[str, str]:
     return {"function and its model": markdown([*of_loss, "units needed", "largest input", "time a step"], lines)}
 
 
-def _cell(difference: Difference) -> str:
-    return at_most(difference_cell(difference, 3), 4)
+def _cell(finding: Finding) -> str:
+    return at_most(difference_cell(finding.difference, 3), 4)

@@ -31,7 +31,7 @@ def differences(model: str) -> dict[Pair, Difference]:
     assert losses.notna().all(axis=None), f"a function lacks a seed in {model}"
     results: dict[Pair, Difference] = {}
     for pairs in _league_families(study) if model == LEAGUE else [_family_of_check(study)]:
-        results |= tested_together(losses, pairs, study["margin"])
+        results |= {pair: finding.difference for pair, finding in tested_together(losses, pairs).items()}
     return results
 
 

@@ -1,15 +1,15 @@
 """The tables of scores on PolyCom's page, laid out by the report's own code from the rows of polycom-verdicts."""
 
 import pandas as pd
-from study_tables import markdown, read_rows, results_of
+from study_tables import findings_on, markdown, read_rows, results_of
 
-from actbench.analysis.controls import ControlTest
-from actbench.analysis.quantities import Quantity
-from actbench.analysis.task_means import mean_difference
-from actbench.analysis.verdicts import NO_VERDICT
+from actbench.analysis.comparisons import FAILED_CONTROL
+from actbench.analysis.quantities import METRICS, Quantity
 from actbench.report.quantities import WORDINGS
 from actbench.report.spelling import spelled, task_title
 from actbench.report.tables.by_task import SUBSET, TaskRow, task_table
+
+QUARTER = "a quarter of the steps"
 
 
 def tables() -> dict[str, str]:
@@ -35,15 +35,15 @@ def _by_task(model: str, quantity: Quantity) -> str:
     measured = _follow_ups().dropna(subset=quantity)
     of_model = measured[measured["model"] == model]
     results = {name: results_of(rows, quantity) for name, rows in of_model.groupby("activation")}
-    swiglu = results.pop("swiglu")
-    tasks = sorted(swiglu)
-    quarter = results_of(measured[measured["model"] == f"{model}-quarter"], quantity)
-    control = ControlTest("", quantity, mean_difference(quarter, swiglu, tasks))
-    withheld = "" if control.is_passed else NO_VERDICT
-    rows = [TaskRow("SwiGLU", swiglu)]
-    for name, values in results.items():
-        rows.append(TaskRow(spelled(name), values, mean_difference(values, swiglu, tasks), withheld=withheld))
-    rows.append(TaskRow("a quarter of the steps", quarter, control.difference))
+    tasks, others = sorted(results["swiglu"]), [name for name in results if name != "swiglu"]
+    results[QUARTER] = results_of(measured[measured["model"] == f"{model}-quarter"], quantity)
+    (control,) = findings_on(results, [(QUARTER, "swiglu")], METRICS[quantity]).values()
+    obstacle = None if control.verdict == "worse" else FAILED_CONTROL
+    rows = [TaskRow("SwiGLU", results["swiglu"])]
+    for name in others:
+        (finding,) = findings_on(results, [(name, "swiglu")], METRICS[quantity], obstacle=obstacle).values()
+        rows.append(TaskRow(spelled(name), results[name], finding))
+    rows.append(TaskRow(QUARTER, results[QUARTER], control))
     table = task_table("", "", {task: _title(task) for task in tasks}, rows, WORDINGS[quantity].scale)
     return table.to_markdown().partition("| activation ")[2]
 

@@ -19,7 +19,7 @@ from study_tables import RESULTS, at_most, markdown
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.estimates import Estimate, paired
-from actbench.analysis.verdicts import NO_VERDICT, ON_CLAIM, Direction, Policy, decide, in_words
+from actbench.analysis.verdicts import Direction, Policy, decide, in_words, on_claim
 from actbench.report.evidence import Evidence, Point
 from actbench.report.figures.evidence import plot_evidence
 from actbench.report.numbers import millions, value_range, with_interval
@@ -70,9 +70,9 @@ class Claim:
     @property
     def verdict(self) -> str:
         if all(test.fails_control for test in self.pooled_tests):
-            return NO_VERDICT
+            return "no verdict"
         n_pairs = sum(test.pairs for test in self.pooled_tests)
-        return in_words(ON_CLAIM[decide(self.estimate.interval(), n_pairs, Policy(better=self.better))])
+        return in_words(on_claim(decide(self.estimate.interval(), n_pairs, Policy(better=self.better))))
 
     def cell(self, estimate: Estimate | None = None) -> str:
         """The pooled difference, or another, with its interval."""

@@ -47,9 +47,9 @@ def _rows(width: int, lengths: Lengths) -> str:
         losses = by_seed(lengths.study, model)
         counts = counts_of("femto/bert-local", *lengths.changes_of(model))
         tokens_a_parameter = float(f"{counts['tokens'] / counts['parameters']:.2g}")
-        difference = tested_alone(losses, "raf", "gelu")
+        finding = tested_alone(losses, "raf", "gelu")
         cells = [str(width), f"{steps:,}", f"{tokens_a_parameter:g}", f"{losses['gelu'].mean():.3f}"]
-        text += f"| {' | '.join([*cells, difference_cell(difference), verdict(difference)])} |\n"
+        text += f"| {' | '.join([*cells, difference_cell(finding.difference), verdict(finding)])} |\n"
     return text + f"| {width} | the change | | | {at_most(difference_cell(lengths.change_with_length()), 4)} | |\n"
 
 

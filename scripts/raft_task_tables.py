@@ -6,8 +6,10 @@ raft-tasks.yaml and raft-draws.yaml state the tests.
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from study_tables import read_rows, results_of
+from study_tables import findings_on, read_rows, results_of
 
+from actbench.analysis.findings import Finding
+from actbench.analysis.quantities import METRICS
 from actbench.analysis.statistics import Difference, corrected
 from actbench.analysis.task_means import Results, mean_difference, task_means
 from actbench.data.tasks.glue import GROUPS
@@ -45,14 +47,15 @@ class Setting(NamedTuple):
     def difference(self, row: str, against: str = GELU) -> Difference:
         return mean_difference(self.results(row), self.results(against), self.tasks)
 
-    def as_reported(self, row: str) -> Difference:
+    def as_reported(self, row: str) -> Finding:
         """The difference to GELU with the correction of the study's report, which tests claims and controls alone."""
         family = [(FIXED, GELU), (RAF, FIXED)]
         if self in (FEW, ALL):  # elsewhere this pair is a claim
             family.append((RAF, GELU))
         if (row, GELU) not in family:
-            return self.difference(row)
-        return corrected([self.difference(*pair) for pair in family])[family.index((row, GELU))]
+            family = [(row, GELU)]
+        results = {label: {task: self.results(label)[task] for task in self.tasks} for pair in family for label in pair}
+        return findings_on(results, family, METRICS["score"])[row, GELU]
 
     @property
     def that_counts(self) -> "Setting":
@@ -94,7 +97,8 @@ def _without_model(rule: str) -> Results:
 
 
 def _scores(setting: Setting) -> str:
-    rows = [TaskRow(row, setting.results(row), None if row == GELU else setting.as_reported(row)) for row in ROWS]
+    present = [row for row in ROWS if setting.results(row).keys() & setting.tasks]
+    rows = [TaskRow(row, setting.results(row), None if row == GELU else setting.as_reported(row)) for row in present]
     rows += [TaskRow(title, _without_model(rule)) for rule, title in WITHOUT_MODEL.items()]
     rows = [row for row in rows if row.results.keys() & setting.tasks]
     subsets = set(read_rows("task-baselines").query("subset")["task"])

@@ -1,15 +1,17 @@
 """Reads the rows in docs/results/record/, tests their differences, and writes the tables on attention."""
 
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path
 
 import pandas as pd
 
+from actbench.analysis.findings import Finding, Question, compare
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.statistics import Difference, corrected, paired_difference
+from actbench.analysis.observations import LOSS, Metric, Obstacle, observed
+from actbench.analysis.statistics import Difference
 from actbench.analysis.task_means import Results
-from actbench.analysis.verdicts import in_words
+from actbench.analysis.verdicts import MARGIN, Policy, in_words
 from actbench.config.reading.resolve import read_chain
 from actbench.report.numbers import Rounded, difference_cell
 
@@ -56,31 +58,36 @@ def results_of(follow_ups: pd.DataFrame, quantity: str = "score") -> Results:
     return results
 
 
-def family(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | None = None) -> list[Difference]:
-    """The difference of each activation to its partner, corrected as one family of tests.
+def findings_on(
+    results: Mapping[str, Results],
+    pairs: Sequence[Pair],
+    metric: Metric = LOSS,
+    margin: float = MARGIN,
+    obstacle: Obstacle | None = None,
+) -> dict[Pair, Finding]:
+    """The findings on these pairs of labels, corrected as one family of tests, as a study's report has them."""
+    observations = [each for label in results for each in observed(label, results[label], metric)]
+    questions = [Question(*pair, obstacle=obstacle) for pair in pairs]
+    return dict(zip(pairs, compare(observations, questions, Policy(margin=margin)), strict=True))
 
-    Without a margin, none is called level.
-    """
-    differences = corrected([paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs])
-    return [replace(difference, margin=margin) for difference in differences]
+
+def tested_together(losses: pd.DataFrame, pairs: list[Pair], margin: float = MARGIN) -> dict[Pair, Finding]:
+    """`findings_on` a table with a row for each seed, and a column for each label."""
+    results = {label: {"": {(seed, 0): loss for seed, loss in losses[label].dropna().items()}} for label in losses}
+    return findings_on(results, pairs, margin=margin)
 
 
-def tested_together(losses: pd.DataFrame, pairs: list[Pair], margin: float | None = None) -> dict[Pair, Difference]:
-    """The differences of one family of tests, by their pairs."""
-    return dict(zip(pairs, family(losses, pairs, margin), strict=True))
-
-
-def tested_alone(losses: pd.DataFrame, name: str, partner: str, margin: float | None = None) -> Difference:
-    """A difference that is corrected for no other test."""
-    (difference,) = family(losses, [(name, partner)], margin)
-    return difference
+def tested_alone(losses: pd.DataFrame, name: str, partner: str) -> Finding:
+    """A finding that is corrected for no other test."""
+    return tested_together(losses, [(name, partner)])[name, partner]
 
 
 def changes_to_gelu(first: pd.DataFrame, second: pd.DataFrame, names: list[str]) -> dict[str, Difference]:
     """Each function's difference to GELU in the second setting minus that in the first, corrected together."""
     before, after = (losses.sub(losses["gelu"], axis="index") for losses in (first, second))
-    changes = [paired_difference(dict(after[name]), dict(before[name])) for name in names]
-    return dict(zip(names, corrected(changes), strict=True))
+    both = after.add_suffix(" after").join(before.add_suffix(" before"))
+    findings = tested_together(both, [(f"{name} after", f"{name} before") for name in names])
+    return {name: finding.difference for name, finding in zip(names, findings.values(), strict=True)}
 
 
 def markdown(headings: list[str], lines: list[list[str]]) -> str:
@@ -89,20 +96,16 @@ def markdown(headings: list[str], lines: list[list[str]]) -> str:
     return text + "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 
-def verdict(difference: Difference) -> str:
+def verdict(finding: Finding) -> str:
     """The verdict in the manual's words."""
-    return in_words(difference.loss_verdict)
+    return in_words(finding.verdict, finding.is_below_margin)
 
 
-def _pair_row(title: str, difference: Difference) -> str:
-    return f"| {title} | {difference_cell(difference)} | {verdict(difference)} |\n"
-
-
-def _pair_table(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | None = None) -> str:
+def _pair_table(losses: pd.DataFrame, pairs: list[Pair]) -> str:
     """A row for each pair, as one family of tests."""
     text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
-    for (name, partner), difference in zip(pairs, family(losses, pairs, margin), strict=True):
-        text += _pair_row(f"{name} minus {partner}", difference)
+    for (name, partner), finding in tested_together(losses, pairs).items():
+        text += f"| {name} minus {partner} | {difference_cell(finding.difference)} | {verdict(finding)} |\n"
     return text
 
 

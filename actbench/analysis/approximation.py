@@ -23,6 +23,7 @@ from typing_extensions import TypedDict
 
 from actbench.activations import code_hash, create, get
 from actbench.activations.notation import name_and_options
+from actbench.analysis.statistics import Difference, t_test
 from actbench.config.approximation import ApproximationSection
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import log
@@ -163,6 +164,11 @@ def slopes(fits: Sequence[Fit]) -> dict[str, float]:
         if len({x for x, _ in points}) > 1:
             by_seed[seed] = linear_regression(*zip(*points, strict=True)).slope
     return by_seed
+
+
+def mean_slope(by_seed: dict[str, float]) -> Difference:
+    """The mean of the seeds' `slopes`, with its interval."""
+    return t_test(by_seed.values())
 
 
 def piecewise_bound(pieces: int) -> float:

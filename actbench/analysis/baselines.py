@@ -1,9 +1,13 @@
 """The baseline of each model, in a study whose models do not all have the same."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from actbench.analysis.cohorts import Cohort
+from actbench.analysis.cohorts import Cohort, grouped
+from actbench.config.placement import short_name
+from actbench.store import Run
+
+USUAL = ("gelu", "swiglu")
 
 
 @dataclass(frozen=True)
@@ -26,3 +30,15 @@ def baseline_in(cohort: Cohort, baseline: Baseline) -> str:
     if isinstance(baseline, str):
         return baseline
     return baseline.by_model.get(cohort.variants[0].first.recipe.name, baseline.usual)
+
+
+def default_baseline(runs: Sequence[Run]) -> Baseline:
+    """GELU or, in a model that compares other activations only, SwiGLU or else the one that was trained first."""
+    by_model = {}
+    oldest_first = sorted(runs, key=lambda run: (run.info["created"], run.id))
+    for model, of_model in grouped(oldest_first, lambda run: run.recipe.name).items():
+        names = list(dict.fromkeys(short_name(run.activation) for run in of_model))
+        if len(names) > 1:
+            by_model[model] = next((name for name in USUAL if name in names), names[0])
+    names = list(dict.fromkeys(by_model.values())) or [USUAL[0]]
+    return names[0] if len(names) == 1 else Baselines(USUAL[0], by_model)

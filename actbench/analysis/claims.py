@@ -13,15 +13,16 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 from pydantic import AwareDatetime, BeforeValidator, Field
 
-from actbench.analysis.cohorts import Cohort
+from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison
 from actbench.analysis.controls import ControlTest
 from actbench.analysis.estimates import Estimate, Interval, holm_corrected
+from actbench.analysis.findings import Finding
 from actbench.analysis.layer_shapes import LayerEffect, layer_curves, layer_effect
 from actbench.analysis.quantities import BETTER, MAIN, Quantity, main_quantity
 from actbench.analysis.statistics import Difference
 from actbench.analysis.suites import GLUE, PROBES, ZERO_SHOT, Suite
-from actbench.analysis.verdicts import ENOUGH_PAIRS, ON_CLAIM, Policy, decide
+from actbench.analysis.verdicts import ENOUGH_PAIRS, Policy, decide, on_claim
 from actbench.analysis.verdicts import ClaimVerdict as Verdict
 from actbench.config.section import NonNegativeFloat, Positive, Section, Several
 from actbench.errors import BadInput
@@ -91,11 +92,6 @@ class Claim(Section):
     def expected_direction(self) -> Literal["lower", "higher"]:
         """The direction, with its default resolved."""
         return self.direction or BETTER.get(self.quantity, "higher")
-
-    @property
-    def policy(self) -> Policy:
-        """A claim is tested against its own margin, so nothing is level. Its card names the runs that have failed."""
-        return Policy(better=self.expected_direction, judges_survivors=True)
 
     def spelled_out(self) -> "Claim":
         """Returns the claim with its defaults stated and without the paper's figure, so that equal tests are equal."""
@@ -182,7 +178,7 @@ class Change(NamedTuple):
     kept: frozenset[Claim]  # the claims that both statements have, on the same tasks
 
 
-class Finding(NamedTuple):
+class ClaimFinding(NamedTuple):
     """The verdict of one model's runs on the claim.
 
     `p_value` is that of the paired t-test against the margin, adjusted by Holm's method; None without a test.
@@ -249,7 +245,7 @@ def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime 
     return time
 
 
-def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tuple[Verdict, tuple[Finding, ...]]:
+def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tuple[Verdict, tuple[ClaimFinding, ...]]:
     """Returns the worst verdict over all models that the claim covers, and each model's finding.
 
     A claim on one of the study's `means` cannot be judged until each of its tasks has a result.
@@ -260,7 +256,9 @@ def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tu
     cohorts = dict.fromkeys(each.cohort for each in comparisons if each.cohort.quantity == claim.quantity)
     covered = [cohort for cohort in cohorts if _covers(claim, cohort)]
     if not covered:
-        finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, list(cohorts)))
+        finding = ClaimFinding(
+            claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, list(cohorts))
+        )
         return finding.verdict, (finding,)
     claimed = {comparison.cohort: comparison for comparison in evidence(claim, family)}
     tests = _tests(claim, family)
@@ -271,24 +269,26 @@ def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tu
         else:
             lacks_rival = cohort.find_variant(claim.activation) is not None
             missing = claim.against if claim.against and lacks_rival else claim.activation
-            findings.append(Finding(cohort.name, "cannot be judged", why=cohort.why_not_found(missing)))
+            findings.append(ClaimFinding(cohort.name, "cannot be judged", why=cohort.why_not_found(missing)))
     for cohort in family.without_results:
         if _covers(claim, cohort):
-            findings.append(Finding(cohort.name, "cannot be judged", why="none of its runs is finished"))
+            findings.append(ClaimFinding(cohort.name, "cannot be judged", why="none of its runs is finished"))
     return worst_verdict(findings), tuple(findings)
 
 
-def _absent_tasks(claim: Claim, means: Sequence[PlannedMean], family: Family) -> Iterator[Finding]:
+def _absent_tasks(claim: Claim, means: Sequence[PlannedMean], family: Family) -> Iterator[ClaimFinding]:
     suites = [suite for suite in family.suites if suite.quantity == claim.quantity]
     for mean in means:
         present = [suite.tasks for suite in suites if mean.is_plan_of(suite)] or [[]]
         absent = [task for task in mean.tasks if any(task not in tasks for tasks in present)]
         if absent and mean.is_claimed_by(claim):
             size = f" with {mean.train_size} examples" if mean.train_size else ""
-            yield Finding(mean.model, "cannot be judged", why=f"its mean{size} has no result on {', '.join(absent)}")
+            yield ClaimFinding(
+                mean.model, "cannot be judged", why=f"its mean{size} has no result on {', '.join(absent)}"
+            )
 
 
-def worst_verdict(findings: Sequence[Finding]) -> Verdict:
+def worst_verdict(findings: Sequence[ClaimFinding]) -> Verdict:
     """A claim holds only if it holds in every model."""
     return min((finding.verdict for finding in findings), key=get_args(Verdict).index)
 
@@ -304,7 +304,7 @@ def evidence(claim: Claim, family: Family) -> list[Comparison]:
 def _tests(claim: Claim, family: Family) -> dict[Comparison, Test]:
     """Returns each comparison's test after Holm's correction."""
     tests: dict[Comparison, Test] = {}
-    for question in family.questions:
+    for question in grouped(family.with_derived, family.family_of).values():
         estimates = [_estimate(claim, comparison) for comparison in question]
         tests.update(zip(question, holm_corrected(estimates), strict=True))
     return tests
@@ -342,40 +342,39 @@ def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
     return f"no finished run of the model '{claim.model}'"
 
 
-def _finding(claim: Claim, comparison: Comparison, family: Family, test: Test) -> Finding:
-    model, difference = comparison.cohort.name, comparison.difference
+def _finding(claim: Claim, comparison: Comparison, family: Family, test: Test) -> ClaimFinding:
+    model = comparison.cohort.name
     if claim.about == "shapes":
+        if comparison.variant.failed:
+            return ClaimFinding(model, "cannot be judged", why="some of its runs have failed")
         try:
             return on_shapes(model, layer_effect(layer_curves(comparison.variant.runs.values())))
         except BadInput as error:
-            return Finding(model, "cannot be judged", why=str(error))
-    if difference is None:
+            return ClaimFinding(model, "cannot be judged", why=str(error))
+    if comparison.finding is None:
         missing = comparison.cohort.why_not_found(family.baseline_of(comparison.cohort))
         why = "it is the baseline itself" if comparison.is_baseline else missing
-        return Finding(model, "cannot be judged", why=why)
-    return on_difference(claim, model, difference, test, comparison.control)
+        return ClaimFinding(model, "cannot be judged", why=why)
+    return _on_difference(claim, model, comparison.finding, test)._replace(control=comparison.control)
 
 
-def on_shapes(model: str, effect: LayerEffect) -> Finding:
+def on_shapes(model: str, effect: LayerEffect) -> ClaimFinding:
     """The verdict on shapes that differ by layer. The test cannot show that they are equal, so it refutes nothing."""
     if effect.seeds < ENOUGH_PAIRS:
-        return Finding(model, "cannot be judged", why=f"it takes {ENOUGH_PAIRS} seeds, and has {effect.seeds}")
+        return ClaimFinding(model, "cannot be judged", why=f"it takes {ENOUGH_PAIRS} seeds, and has {effect.seeds}")
     verdict: Verdict = "supported" if effect.is_significant else "not supported"
-    return Finding(model, verdict, p_value=effect.p_value, effect=effect)
+    return ClaimFinding(model, verdict, p_value=effect.p_value, effect=effect)
 
 
-def on_difference(
-    claim: Claim, model: str, difference: Difference, test: Test, control: ControlTest | None = None
-) -> Finding:
-    """The verdict on a difference, whose `test` is against the claim's margin."""
+def _on_difference(claim: Claim, model: str, finding: Finding, test: Test) -> ClaimFinding:
+    """The verdict on a finding. `test` is against the claim's margin; without one, it is the finding's own."""
     p, interval = test
-    verdict = ON_CLAIM[decide(interval, difference.pairs, claim.policy)]
-    if p is None or verdict == "cannot be judged":
-        return Finding(model, "cannot be judged", difference, p, difference.caution, control=control)
-    finding = Finding(model, verdict, difference, p, control=control)
+    difference = finding.difference
+    if p is None or not finding.has_verdict:
+        return ClaimFinding(model, "cannot be judged", difference, p, finding.reason)
+    verdict = on_claim(decide(interval, difference.pairs, Policy(better=claim.expected_direction)))
+    holds_paper = None
     if claim.published_points is not None and difference.interval is not None:
         low, high = difference.interval
-        finding = finding._replace(holds_paper=low <= claim.published_points <= high)
-    if finding.failed_control:
-        return finding._replace(verdict="cannot be judged", why="the measure has not passed its control")
-    return finding
+        holds_paper = low <= claim.published_points <= high
+    return ClaimFinding(model, verdict, difference, p, holds_paper=holds_paper)

@@ -56,6 +56,7 @@ class Variant:
     repeats: tuple[Run, ...] = ()  # runs that a newer one replaces
     choices: Mapping[int, Choice] = field(default_factory=dict)  # the grid search of each pre-training seed
     has_namesake: bool = False  # another variant has its name but other code, so its label ends in a hash
+    failed: tuple[Run, ...] = ()  # diverged or crashed, with seeds that have no result
 
     @property
     def ids(self) -> tuple[str, ...]:
@@ -93,6 +94,7 @@ class Cohort:
     variants: tuple[Variant, ...]
     unfinished: frozenset[str] = frozenset()  # labels of runs that have no result yet
     model: str = ""  # its name without the settings of fine-tuning
+    model_hash: str = ""  # of the setup of its pre-training
     quantity: Quantity = "loss"  # what is compared; runs that give several are in a cohort for each
     text_label: str = ""  # its text for readers: without the path, unless another text would have that name too
 
@@ -195,7 +197,8 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
     for name, model, group, members in zip(names, models, groups, runs_by_setup.values(), strict=True):
         task, text, measure = group.subject
         variants = _variants(members, settings, choices)
-        results.append(Cohort(name, task, text, measure, variants, model=model, quantity=main_quantity(task)))
+        cohort = Cohort(name, task, text, measure, variants, quantity=main_quantity(task))
+        results.append(replace(cohort, model=model, model_hash=group.pretraining_hash))
     label_of_text = _text_labels({cohort.text for cohort in results if cohort.text is not None})
     results = [replace(cohort, text_label=label_of_text.get(cohort.text or "", "")) for cohort in results]
     return sorted(results, key=lambda cohort: (cohort.name, cohort.task or "", cohort.text or ""))

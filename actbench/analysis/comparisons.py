@@ -1,4 +1,7 @@
-"""Compares every finished run with its cohort's baseline, and any additional pairs that a study lists."""
+"""Chooses what to compare among run folders: each variant with its baseline, and the pairs that a study lists.
+
+findings.py answers these questions. A `Comparison` ties each finding to its runs.
+"""
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -9,34 +12,26 @@ from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key, setup
 from actbench.analysis.controls import ControlTest
 from actbench.analysis.courses import Course
+from actbench.analysis.findings import Finding, Question
+from actbench.analysis.findings import compare as compare_observations
+from actbench.analysis.from_runs import Tuned, failures_in, observations_of, tuned_by
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
+from actbench.analysis.observations import Obstacle
+from actbench.analysis.observations import sizes_differ as sizes_differ
 from actbench.analysis.quantities import MAIN, Quantity, main_quantity, values_of
-from actbench.analysis.statistics import (
-    MARGIN,
-    Aggregate,
-    Difference,
-    Spread,
-    corrected,
-    mean_by_pretraining,
-    paired_difference,
-    spread,
-    t_test,
-)
+from actbench.analysis.statistics import Difference, Spread, paired_difference, spread, t_test
 from actbench.analysis.suites import Suite, SuiteVariant, suites
-from actbench.analysis.task_means import mean_difference, seed_means
+from actbench.analysis.task_means import Results, mean_difference, seed_means
+from actbench.analysis.verdicts import MARGIN, Policy
 from actbench.config.placement import is_scaled
 from actbench.config.section import Section
 from actbench.store import Run
 from actbench.store.index import flat
 from actbench.store.schema import Measure
 
-SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
-
-
-def sizes_differ(parameters_ratio: float | None) -> bool:
-    """Whether two models differ so much in size that their results may differ for that reason."""
-    return parameters_ratio is not None and abs(parameters_ratio - 1) > SIZE_TOLERANCE
+ONE_CHECKPOINT = Obstacle("not tested", "all of its runs start from one checkpoint, so it has no pre-training seeds")
+FAILED_CONTROL = Obstacle("no verdict", "the measure has not passed its control")
 
 
 class PlannedComparison(Section):
@@ -50,14 +45,14 @@ class PlannedComparison(Section):
 class Comparison:
     """A variant compared with `partner`: the baseline with its scale and attention, unless a study `stated` the pair.
 
-    Results are values of the cohort's quantity. `difference` is None without a partner.
+    Results are values of the cohort's quantity. `finding` is None without a partner.
     """
 
     cohort: Cohort
     variant: Variant
     partner: Variant | None
     value: Spread
-    difference: Difference | None
+    finding: Finding | None = None
     is_baseline: bool = False
     stated: bool = False
     against: str | None = None  # the partner's label, unless that is the baseline as usual
@@ -66,13 +61,12 @@ class Comparison:
     is_first_look: bool = False
 
     @property
-    def fails_control(self) -> bool:
-        return self.control is not None and not self.control.is_passed
+    def difference(self) -> Difference | None:
+        return self.finding.difference if self.finding else None
 
     @property
-    def parameters_ratio(self) -> float | None:
-        """The parameters of the variant's model over those of its partner's."""
-        return self.variant.parameters / self.partner.parameters if self.partner else None
+    def fails_control(self) -> bool:
+        return self.control is not None and not self.control.is_passed
 
     @property
     def scale(self) -> Literal["as written", "matched", "itself"]:
@@ -103,6 +97,7 @@ class Family:
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
     claim_of: Callable[[Comparison], Hashable]  # the claim about it that was stated before the runs, or None
+    margin: float
 
     def baseline_of(self, cohort: Cohort) -> str:
         """The name or label of the cohort's baseline."""
@@ -118,20 +113,19 @@ class Family:
     def with_derived(self) -> tuple[Comparison, ...]:
         return self.all + self.means + self.further
 
-    @property
-    def questions(self) -> list[list[Comparison]]:
-        """The comparisons whose tests are corrected together.
+    def family_of(self, comparison: Comparison) -> Hashable:
+        """Equal for the comparisons whose tests are corrected together.
 
-        A claim that was stated in advance is a question of its own. So is each model, as written and at matched scale.
-        A mean over tasks is corrected apart from its tasks, whose tests it would only repeat. So is a further quantity.
+        A claim that was stated in advance is a family of its own. So is each quantity of each model, unscaled and at
+        matched scale. Nothing that is measured after pre-training joins the tests of the pre-training loss. A mean over
+        tasks is corrected apart from its tasks, whose tests it would only repeat.
         """
-
-        def question(comparison: Comparison) -> Hashable:
-            cohort = comparison.cohort
-            model = cohort.name if cohort.quantity in MAIN else (cohort.name, cohort.quantity)
-            return self.claim_of(comparison) or (cohort if isinstance(cohort, Suite) else model, comparison.scale)
-
-        return list(grouped(self.with_derived, question).values())
+        cohort = comparison.cohort
+        if claim := self.claim_of(comparison):
+            return claim
+        if isinstance(cohort, Suite) or cohort.measure == "pretrain":
+            return cohort, comparison.scale
+        return cohort.name, cohort.quantity, comparison.scale
 
     @property
     def on_tasks(self) -> tuple[Comparison, ...]:
@@ -158,10 +152,9 @@ class Family:
         estimates = {}
         for comparison in self.all:
             if comparison.cohort.from_checkpoint and "finetune" in comparison.variant.first.info:
-                value, difference = _by_finetuning_seed(comparison)
-                if difference and difference.pairs:
-                    untested = replace(difference, p_value=None)
-                    estimates[comparison] = replace(comparison, value=value, difference=untested)
+                estimate = _by_finetuning_seed(comparison)
+                if estimate.difference and estimate.difference.pairs:
+                    estimates[comparison] = estimate
         return estimates
 
 
@@ -173,12 +166,13 @@ def compare(
     margin: float = MARGIN,
     claim_of: Callable[[Comparison], Hashable] = lambda comparison: None,
     controls: Mapping[str, str] | None = None,
+    tuning_runs: Sequence[Run] = (),
 ) -> Family:
     """Compares the finished runs within their cohorts, the baseline first.
 
-    Runs with a non-finite score are skipped. `controls` has the control of some models, by their recipes' names.
-    `chosen` are the fine-tuning settings of a grid, see `cohorts`. Losses within `margin` are level.
-    `claim_of` returns the claim about a comparison, if one was stated in advance; see `Family.questions`.
+    Give the failed runs too, since they rule out a verdict. `controls` has the control of some models, by their
+    recipes' names. `chosen` are the keys of grids (see `cohorts`), and `tuning_runs` have tried their points.
+    `claim_of` returns the claim about a comparison, if one was stated in advance; see `Family.family_of`.
     """
     further = list(_further_cohorts(runs, chosen))
     runs = [run for run in runs if run.kind != ANALYSIS]
@@ -215,12 +209,43 @@ def compare(
         without_results=without_results,
         chosen=[key for key in chosen if "." not in key],
         claim_of=claim_of,
+        margin=margin,
     )
-    for comparisons in family.questions:
-        _correct(comparisons, margin)
     for model, control in (controls or {}).items():
         _test_control(family, model, control)
+    _answer(family, family.with_derived, tuned_by(tuning_runs))
     return family
+
+
+def compare_with(family: Family, variants: Sequence[Variant], partner: Variant) -> list[Comparison]:
+    """Compares further variants with one of their cohort, as a family of tests of their own."""
+    (cohort,) = (cohort for cohort in family.cohorts if partner in cohort.variants)
+    others = [variant for variant in cohort.variants if variant in variants and variant is not partner]
+    comparisons = [Comparison(cohort, variant, partner, _value(cohort, variant)) for variant in others]
+    _answer(replace(family, claim_of=lambda comparison: partner), comparisons)
+    return comparisons
+
+
+def _answer(family: Family, comparisons: Sequence[Comparison], tuned: Tuned = ()) -> None:
+    """Gives each comparison that has a partner its finding."""
+    questions = {}
+    for each in comparisons:
+        if each.partner is not None:
+            labels = each.variant.label, each.partner.label
+            questions[each] = Question(*labels, each.cohort, family.family_of(each), _obstacle(each))
+    failures = failures_in(family.cohorts)
+    observations = []
+    for cohort in dict.fromkeys(each.cohort for each in questions):
+        observations += observations_of(cohort, failures, tuned)
+    findings = compare_observations(observations, list(questions.values()), Policy(margin=family.margin))
+    for comparison, finding in zip(questions, findings, strict=True):
+        comparison.finding = finding
+
+
+def _obstacle(comparison: Comparison) -> Obstacle | None:
+    if comparison.cohort.from_checkpoint:
+        return ONE_CHECKPOINT
+    return FAILED_CONTROL if comparison.fails_control else None
 
 
 def _further_cohorts(runs: Sequence[Run], chosen: Sequence[str]) -> Iterator[Cohort]:
@@ -251,12 +276,15 @@ def _test_control(family: Family, model: str, control: str) -> None:
     by_cohort = grouped(family.with_derived, lambda comparison: comparison.cohort)
     by_model = grouped(by_cohort, lambda cohort: cohort.runs[0].recipe.name)
     for cohort in by_model.get(model, ()):
-        name, difference = family.baseline_of(cohort), None
+        name, difference = family.baseline_of(cohort), t_test([])
+        baseline = cohort.find_variant(name)
         candidates = [other for other in by_model.get(control, ()) if measurement(other) == measurement(cohort)]
-        if candidates and (shorter := _most_alike(cohort, candidates).find_variant(name)):
-            _, difference = _value_and_difference(cohort, shorter, cohort.find_variant(name))
+        shorter = _most_alike(cohort, candidates).find_variant(name) if candidates else None
+        if shorter and baseline:
+            of_baseline = _by_task(cohort, baseline)
+            difference = mean_difference(_by_task(cohort, shorter), of_baseline, list(of_baseline))
         for comparison in by_cohort[cohort]:
-            comparison.control = ControlTest(control, cohort.quantity, difference or t_test([]))
+            comparison.control = ControlTest(control, cohort.quantity, difference)
 
 
 def _most_alike(cohort: Cohort, candidates: Sequence[Cohort]) -> Cohort:
@@ -267,13 +295,6 @@ def _most_alike(cohort: Cohort, candidates: Sequence[Cohort]) -> Cohort:
         return sum(own.get(key) != value for key, value in flat(setup(other.runs[0])["recipe"]))
 
     return min(candidates, key=n_differing)
-
-
-def _correct(comparisons: Sequence[Comparison], margin: float) -> None:
-    """Corrects the comparisons' differences as one family of tests, and gives those of losses their margin."""
-    differences = {comparison: comparison.difference for comparison in comparisons if comparison.difference}
-    for comparison, difference in zip(differences, corrected(list(differences.values())), strict=True):
-        comparison.difference = replace(difference, margin=margin if comparison.cohort.quantity == "loss" else None)
 
 
 def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[list[Cohort], list[Cohort]]:
@@ -295,11 +316,13 @@ def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[
 
 
 def _with_results(variant: Variant, leaking: set[str]) -> Variant:
-    """Returns the variant with the newest run of each seed that has a result."""
-    runs = [run for run in (*variant.repeats, *variant.runs.values()) if has_result(run) and run.id not in leaking]
+    """Returns the variant with the newest run of each seed that has a result, and with the failures of other seeds."""
+    attempts = (*variant.repeats, *variant.runs.values())
+    runs = [run for run in attempts if has_result(run) and run.id not in leaking]
     newest = dict(sorted({seed_key(run): run for run in runs}.items()))
     repeats = tuple(run for run in runs if newest[seed_key(run)] is not run)
-    return replace(variant, runs=newest, repeats=repeats)
+    failed = tuple(run for run in attempts if run.status in ("failed", "finished") and seed_key(run) not in newest)
+    return replace(variant, runs=newest, repeats=repeats, failed=failed)
 
 
 def results(variant: Variant, quantity: Quantity | None = None) -> dict[SeedKey, float]:
@@ -330,37 +353,37 @@ def compare_finetuning_seeds(family: Family) -> list[Comparison]:
         pretraining_seeds = {run.seed for variant in variants for run in variant.runs.values()}
         has_several_runs = any(len(variant.runs) > 1 for variant in variants)
         if len(pretraining_seeds) == 1 and has_several_runs:
-            for comparison in group:
-                value, difference = _by_finetuning_seed(comparison)
-                comparisons.append(replace(comparison, value=value, difference=difference))
+            comparisons += map(_by_finetuning_seed, group)
     return comparisons
 
 
-def _by_finetuning_seed(comparison: Comparison) -> tuple[Spread, Difference | None]:
-    return _value_and_difference(comparison.cohort, comparison.variant, comparison.partner, aggregate=dict)
+def _by_finetuning_seed(comparison: Comparison) -> Comparison:
+    """The comparison with a pair for each fine-tuning seed. That is an estimate for one model, and no test."""
+    treatment = results(comparison.variant, comparison.cohort.quantity)
+    finding = comparison.finding
+    if finding and comparison.partner:
+        difference = paired_difference(treatment, results(comparison.partner, comparison.cohort.quantity))
+        finding = replace(finding, difference=replace(difference, p_value=None, withheld="not tested"))
+    return replace(comparison, value=spread(treatment.values()), finding=finding)
 
 
-def _value_and_difference(
-    cohort: Cohort, variant: Variant, partner: Variant | None, aggregate: Aggregate = mean_by_pretraining
-) -> tuple[Spread, Difference | None]:
-    """Returns the variant's mean result and its paired difference from `partner`, if there is one."""
-    if isinstance(variant, SuiteVariant):
-        value = spread(seed_means(variant.results, list(variant.parts)))
-        if not isinstance(partner, SuiteVariant):
-            return value, None
-        return value, mean_difference(variant.results, partner.results, list(partner.parts))
-    treatment = results(variant, cohort.quantity)
-    difference = paired_difference(treatment, results(partner, cohort.quantity), aggregate) if partner else None
-    return spread(aggregate(treatment).values()), difference
+def _by_task(cohort: Cohort, variant: Variant) -> Results:
+    return variant.results if isinstance(variant, SuiteVariant) else {"": results(variant, cohort.quantity)}
+
+
+def _value(cohort: Cohort, variant: Variant) -> Spread:
+    """The variant's mean result over its pre-training seeds."""
+    by_task = _by_task(cohort, variant)
+    return spread(seed_means(by_task, list(by_task)))
 
 
 def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
     baseline = cohort.find_variant(name)
     for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
         partner = _usual_partner(cohort, variant, baseline)
-        value, difference = _value_and_difference(cohort, variant, partner)
+        value = _value(cohort, variant)
         against = None if partner is None or partner is baseline else partner.label
-        yield Comparison(cohort, variant, partner, value, difference, is_baseline=variant is baseline, against=against)
+        yield Comparison(cohort, variant, partner, value, is_baseline=variant is baseline, against=against)
 
 
 def _usual_partner(cohort: Cohort, variant: Variant, baseline: Variant | None) -> Variant | None:
@@ -379,8 +402,7 @@ def _stated(cohort: Cohort, pair: PlannedComparison, baseline_name: str) -> Comp
     baseline = cohort.find_variant(baseline_name)
     if partner is _usual_partner(cohort, variant, baseline) or variant is _usual_partner(cohort, partner, baseline):
         return None
-    value, difference = _value_and_difference(cohort, variant, partner)
-    return Comparison(cohort, variant, partner, value, difference, stated=True, against=partner.label)
+    return Comparison(cohort, variant, partner, _value(cohort, variant), stated=True, against=partner.label)
 
 
 def _find_stated(cohort: Cohort, name: str) -> Variant | None:

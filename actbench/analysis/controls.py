@@ -19,7 +19,6 @@ class ControlTest(NamedTuple):
 
     @property
     def is_passed(self) -> bool:
-        """Whether the control is surely worse or, where no direction is better, surely different."""
-        if self.quantity not in BETTER:
-            return self.difference.is_significant
-        return self.difference.verdict(Policy(better=BETTER[self.quantity])) == "worse"
+        """Whether the control is significantly worse or, where no direction is better, different."""
+        verdict = self.difference.verdict(Policy(better=BETTER.get(self.quantity)))
+        return verdict in ("worse", "lower", "higher")

@@ -13,7 +13,7 @@ from typing import Literal
 import numpy as np
 
 from actbench.analysis.cohorts import Variant
-from actbench.analysis.comparisons import result_of, sizes_differ
+from actbench.analysis.comparisons import result_of
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference, ratio_interval
 from actbench.analysis.two_runs import unshared_keys
 from actbench.store import Run
@@ -50,13 +50,13 @@ class Worth:
 def worth_of(variant: Variant, baseline: Variant, difference: Difference | None, shorter: ShorterRuns) -> Worth | None:
     """What the variant's `difference` to the baseline is worth.
 
-    None without enough pairs, without a shorter run for each of them, and for models of different sizes.
+    None without enough pairs, without a shorter run for each of them, and for a difference that gets no verdict.
     """
     seeds = sorted(variant.runs.keys() & baseline.runs.keys())
     full_runs = [baseline.runs[seed] for seed in seeds]
     if difference is None or len(seeds) < ENOUGH_PAIRS or any(run.id not in shorter for run in full_runs):
         return None
-    if sizes_differ(variant.parameters / baseline.parameters):
+    if difference.withheld:
         return None
     shorter_runs = [shorter[run.id] for run in full_runs]
     ids = tuple(run.id for run in shorter_runs)

@@ -19,8 +19,13 @@ def add_first_looks(family: Family, first_looks: Mapping[str, str]) -> None:
             early.is_first_look = True
         for late in by_model.get(model, []):
             for early in early_ones:
-                if late.partner and _without_length(early) == _without_length(late) and _steps(early) < _steps(late):
+                is_shorter = _without_length(early) == _without_length(late) and _steps(early) < _steps(late)
+                if is_shorter and _is_fair(early) and _is_fair(late):
                     late.course = course_of(_by_seed(early), _by_seed(late), _steps(early), _steps(late))
+
+
+def _is_fair(comparison: Comparison) -> bool:
+    return comparison.difference is not None and not comparison.difference.withheld
 
 
 def _without_length(comparison: Comparison) -> object:

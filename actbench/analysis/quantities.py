@@ -8,6 +8,7 @@ from pathlib import PurePath
 from statistics import fmean
 from typing import Literal
 
+from actbench.analysis.observations import LOSS, Metric
 from actbench.errors import BadInput
 from actbench.store import FINDINGS, Run
 from actbench.store.findings import RankFindings, SimilarityFindings, UnitsFindings
@@ -17,7 +18,17 @@ Quantity = Literal[
 ]
 
 MAIN: tuple[Quantity, ...] = ("loss", "score")  # one of them is a run's result, unless it is an analysis
-BETTER: dict[Quantity, Literal["lower", "higher"]] = {"loss": "lower", "score": "higher", "bits_per_byte": "lower"}
+METRICS: dict[Quantity, Metric] = {
+    "loss": LOSS,
+    "score": Metric("score", "higher", "points"),
+    "bits_per_byte": Metric("bits_per_byte", "lower", "bpb"),
+    "rank_up": Metric("rank_up", None),
+    "rank_down": Metric("rank_down", None),
+    "similarity": Metric("similarity", None),
+    "units_needed": Metric("units_needed", None, "points"),
+    "largest_input": Metric("largest_input", None),
+}
+BETTER = {quantity: metric.better for quantity, metric in METRICS.items() if metric.better}
 MATRICES: dict[Quantity, str] = {"rank_up": "in", "rank_down": "out"}  # as analysis.json names them
 
 
@@ -38,12 +49,24 @@ def values_of(run: Run) -> dict[Quantity, float]:
     if run.task is None:
         return {"loss": float(run.summary["validation_loss"] if run.kind == "pretrain" else run.summary["loss"])}
     values: dict[Quantity, float] = {}
-    score, bits = run.summary["headline"]["value"], run.summary.get("bits_per_byte")
+    score, bits = run.summary["headline"]["value"], bits_per_byte(run)
     if score is not None:
         values["score"] = 100 * float(score)
     if bits is not None:
         values["bits_per_byte"] = bits
     return values
+
+
+def tokenizer_drops(run: Run) -> list[str]:
+    """What the tokenizer of an evaluation loses of the text, as "case". Older runs have no record of that."""
+    is_wordpiece = (run.recipe.model.family, run.recipe.tokenizer.kind) == ("gpt", "wordpiece")
+    return run.summary.get("tokenizer_drops", ["white space"] if is_wordpiece else [])
+
+
+def bits_per_byte(run: Run) -> float | None:
+    """None if the tokenizer loses text. Older runs have recorded a number then, which is too low."""
+    bits = run.summary.get("bits_per_byte")
+    return None if bits is None or tokenizer_drops(run) else bits
 
 
 def _of_analysis(run: Run) -> dict[Quantity, float]:

@@ -14,8 +14,11 @@ from typing import Literal, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from actbench.analysis.cohorts import Cohort, Variant
+from actbench.analysis.baselines import Baseline, baseline_in
+from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import cohorts_by_result
+from actbench.analysis.from_runs import failures_in, observations_of
+from actbench.analysis.observations import survivors, unfairness
 from actbench.analysis.statistics import Difference, Interval, paired_difference
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
@@ -84,6 +87,7 @@ class Speedup:
     at_most: float | None = None
     at_least: float | None = None
     caution: str = ""
+    withheld: str = ""  # why it has no ratio: runs have failed, or the comparison is unfair
 
     @property
     def reached(self) -> int:
@@ -91,17 +95,22 @@ class Speedup:
         return sum(crossing is not None for crossing in self.crossings.values())
 
 
-def speedups(runs: Sequence[Run], baseline: str, kind: LossKind = "validation") -> list[Speedup]:
-    """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs.
+def speedups(
+    runs: Sequence[Run], baseline: Baseline, kind: LossKind = "validation", chosen: Sequence[str] = ()
+) -> list[Speedup]:
+    """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs. For `chosen`, see `cohorts`.
 
     Raises BadInput where no finished pre-training run has the baseline's activation, or nothing to compare with it.
     """
-    models, _ = cohorts_by_result([run for run in runs if run.measure == "pretrain"])
+    models, _ = cohorts_by_result([run for run in runs if run.measure == "pretrain"], chosen)
     if not models:
         raise BadInput(Problem("no finished pre-training run among these", hint="see actbench runs list"))
-    if not any(cohort.find_variant(baseline) for cohort in models):
-        raise BadInput(Problem(models[0].why_not_found(baseline, may_be_mistyped=True), where="--baseline"))
-    results = [speedup for cohort in models for speedup in cohort_speedups(cohort, baseline, kind)]
+    if not any(cohort.find_variant(baseline_in(cohort, baseline)) for cohort in models):
+        why = models[0].why_not_found(baseline_in(models[0], baseline), may_be_mistyped=True)
+        raise BadInput(Problem(why, where="--baseline"))
+    results = []
+    for cohort in models:
+        results += cohort_speedups(cohort, baseline_in(cohort, baseline), kind)
     if not results:
         hint = "name runs that differ in the activation alone"
         raise BadInput(Problem(f"no runs to compare with {baseline}", hint=hint))
@@ -114,15 +123,22 @@ def cohort_speedups(cohort: Cohort, baseline: str, kind: LossKind = "validation"
     if partner is None:
         return []
     baseline_curves = {seed: curves_of(run, kind) for (seed, _), run in partner.runs.items()}
+    sides = grouped(observations_of(cohort, failures_in([cohort])), lambda each: each.variant)
     results = []
     for variant in cohort.variants:
         seeds = [seed for seed, _ in variant.runs if seed in baseline_curves]
         if variant is partner or not seeds:
             continue
         curves = {seed: curves_of(variant.runs[seed, 0], kind) for seed in seeds}
+        both = sides[variant.label], sides[partner.label]
+        obstacle = survivors(*both) or unfairness(*both)
         for spent in RESOURCES:
             pairs = {seed: (curves[seed][spent], baseline_curves[seed][spent]) for seed in curves}
-            results.append(_speedup(cohort, variant, partner, spent, pairs))
+            speedup = _speedup(cohort, variant, partner, spent, pairs)
+            if obstacle:
+                measured = speedup.difference, speedup.crossings
+                speedup = Speedup(cohort, variant, partner, spent, *measured, withheld=obstacle.reason)
+            results.append(speedup)
     return results
 
 

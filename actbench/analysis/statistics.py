@@ -21,9 +21,7 @@ import numpy as np
 from scipy import optimize, special, stats
 
 from actbench.analysis.estimates import CONFIDENCE, TAIL, Estimate, Interval, holm_corrected, pair_up, paired
-from actbench.analysis.estimates import holm as holm  # released here
-from actbench.analysis.verdicts import ENOUGH_PAIRS, Policy, Verdict, decide
-from actbench.analysis.verdicts import MARGIN as MARGIN  # released here
+from actbench.analysis.verdicts import ENOUGH_PAIRS, Policy, Verdict, Withheld, decide, lies_within
 
 Aggregate = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # reduces values by seed to independent samples
 
@@ -65,13 +63,14 @@ class Difference:
     caution: str  # why the result is inconclusive, or empty
     tests: int = 1  # the size of its family of tests
     interval: Interval | None = None  # `interval_95` as wide as Holm's correction makes it; see `corrected`
-    margin: float | None = None  # within which it counts as level; None for a score
+    margin: float | None = None  # within which it is too small to matter; None for a score
+    withheld: Withheld | None = None  # stands in the place of its verdict, for the reason in `caution`
 
     @property
     def is_significant(self) -> bool:
-        """Whether the difference is significant: enough pairs, and an adjusted p of at most 5 %."""
+        """Whether the difference is significant: it can get a verdict, and its adjusted p is at most 5 %."""
         p = self.p_value if self.holm_p is None else self.holm_p
-        return self.pairs >= ENOUGH_PAIRS and p is not None and p <= 1 - CONFIDENCE
+        return not self.withheld and self.pairs >= ENOUGH_PAIRS and p is not None and p <= 1 - CONFIDENCE
 
     @property
     def estimate(self) -> Estimate:
@@ -80,11 +79,21 @@ class Difference:
             return Estimate(self.mean or 0.0)
         return Estimate(self.mean, self.sd / math.sqrt(self.pairs), self.pairs - 1)
 
+    @property
+    def bounds(self) -> Interval | None:
+        """Its `interval`, or (0, 0) if the two runs of every pair have the same result."""
+        return (0.0, 0.0) if self.interval is None and self.mean == 0 else self.interval
+
+    @property
+    def is_within_margin(self) -> bool:
+        """Whether its whole interval lies within ± the margin."""
+        return lies_within(self.bounds, self.margin)
+
     def verdict(self, policy: Policy, *, has_failures: bool = False) -> Verdict:
         """What the policy makes of it."""
-        is_exactly_zero = self.interval is None and self.mean == 0  # every pair has one result
-        interval = (0.0, 0.0) if is_exactly_zero else self.interval
-        return decide(interval, self.pairs, policy, has_failures=has_failures)
+        if has_failures:
+            return "runs failed"
+        return self.withheld or decide(self.bounds, self.pairs, policy)
 
     @property
     def loss_verdict(self) -> Verdict:
@@ -93,7 +102,7 @@ class Difference:
 
     @property
     def is_level(self) -> bool:
-        """Whether the two are equivalent: enough pairs, and the whole interval within the margin."""
+        """Whether the two are equivalent: the interval includes zero, and lies within the margin."""
         return self.loss_verdict == "level"
 
 
@@ -118,7 +127,11 @@ def paired_difference(
     """
     values = _finite(aggregate(pair_up(treatment, baseline)).values())
     dropped = len(treatment.keys() ^ baseline.keys())
-    difference = replace(t_test(values), dropped=dropped)
+    return with_second_opinions(replace(t_test(values), dropped=dropped), values)
+
+
+def with_second_opinions(difference: Difference, values: Sequence[float]) -> Difference:
+    """Adds the bootstrap interval, the permutation test and the effect size of the pairs' differences, `values`."""
     if difference.mean is None or difference.sd is None:
         return difference
     d_z, d_z_interval = effect_size(difference.mean, difference.sd, len(values))

@@ -7,7 +7,7 @@ Each quantity has its own suites. Texts count as tasks, and an analysis is a sui
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
-from typing import get_args
+from typing import NamedTuple, get_args
 
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped, setup
@@ -31,6 +31,26 @@ TITLES = {
 }
 
 
+class SuiteKey(NamedTuple):
+    """What the tasks of one table share, besides their model."""
+
+    quantity: Quantity
+    kind: str
+    train_size: int | str | None
+    item_limit: int | None  # see `_item_limit`
+    settings: tuple[tuple[str, str], ...] = ()  # see `_by_settings`
+
+    @property
+    def heading(self) -> str:
+        """As in "GLUE with 100 examples, epochs 3". An analysis has none."""
+        heading = TITLES.get(self.kind, "")
+        if self.train_size is not None:
+            heading += f" with {self.train_size} examples"
+        if self.item_limit is not None:
+            heading += f", only {self.item_limit:,} items"
+        return heading + "".join(f", {key} {value}" for key, value in self.settings)
+
+
 @dataclass(frozen=True, eq=False, kw_only=True)
 class SuiteVariant(Variant):
     """One activation on a suite's tasks. Its `runs` are those of its first task."""
@@ -49,7 +69,11 @@ class Suite(Cohort):
 
     parts: Mapping[str, Cohort]  # by task
     rows: tuple[SuiteVariant, ...]  # every activation, even if it lacks a task
-    heading: str  # its kind and setting, as in "GLUE with 100 examples"; an analysis has none
+    key: SuiteKey
+
+    @property
+    def heading(self) -> str:
+        return self.key.heading
 
     @property
     def tasks(self) -> list[str]:
@@ -76,15 +100,15 @@ def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
     measured = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot", "evaluate", "analyze")]
     measured = [cohort for cohort in measured if cohort.text != HELD_OUT]
 
-    def table_of(cohort: Cohort) -> tuple[int, str]:
-        return get_args(Quantity).index(cohort.quantity), _heading(cohort) + _if_trial(cohort, measured)
+    def key_of(cohort: Cohort) -> SuiteKey:
+        return SuiteKey(cohort.quantity, _kind(cohort), cohort.train_size, _item_limit(cohort, measured))
 
-    groups = grouped(measured, table_of)
+    groups = grouped(measured, key_of)
     results = []
-    for (_, heading), alike in sorted(groups.items()):
-        for setting, of_setting in _by_setting(alike).items():
-            for of_model in grouped(of_setting, lambda cohort: cohort.model).values():
-                results += [_suite(parts, heading + setting) for parts in _each_task_once(of_model)]
+    for key in sorted(groups, key=lambda key: (get_args(Quantity).index(key.quantity), key.heading)):
+        for settings, alike in _by_settings(groups[key]).items():
+            for of_model in grouped(alike, lambda cohort: cohort.model_hash).values():
+                results += [_suite(parts, key._replace(settings=settings)) for parts in _each_task_once(of_model)]
     return results
 
 
@@ -95,10 +119,7 @@ def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite
     """
 
     def is_control(suite: Suite, main: Suite) -> bool:
-        is_comparable = (suite.quantity, suite.heading) == (main.quantity, main.heading) and _have_same_data(
-            suite, main
-        )
-        if not is_comparable or not _has_only_baseline(suite, baseline):
+        if suite.key != main.key or not _have_same_data(suite, main) or not _has_only_baseline(suite, baseline):
             return False
         return not _has_only_baseline(main, baseline) or suite.tokens < main.tokens
 
@@ -122,36 +143,31 @@ def _kind(cohort: Cohort) -> str:
     return GLUE if cohort.task in GLUE_TASKS else OWN
 
 
-def _heading(cohort: Cohort) -> str:
-    title = TITLES.get(_kind(cohort), "")
-    return title if cohort.train_size is None else f"{title} with {cohort.train_size} examples"
-
-
-def _if_trial(cohort: Cohort, cohorts: Sequence[Cohort]) -> str:
+def _item_limit(cohort: Cohort, cohorts: Sequence[Cohort]) -> int | None:
     """Sets a zero-shot task apart if it was cut by a --limit that its model has outgrown, on this task or another."""
     if cohort.measure != "zero-shot":
-        return ""
-    of_model = [other for other in cohorts if (other.measure, other.model) == (cohort.measure, cohort.model)]
+        return None
+    of_model = [other for other in cohorts if (other.measure, other.model_hash) == (cohort.measure, cohort.model_hash)]
     outgrown = set()
     for of_task in grouped(of_model, lambda other: other.task).values():
         sizes = {other.runs[0].summary["items"] for other in of_task}
         outgrown |= sizes - {max(sizes)}
     run = cohort.runs[0]
     is_trial = run.summary["items"] in outgrown and run.info["data"].get("subset")
-    return f", only {run.summary['items']:,} items" if is_trial else ""
+    return run.summary["items"] if is_trial else None
 
 
-def _by_setting(cohorts: Sequence[Cohort]) -> dict[str, list[Cohort]]:
-    """Splits the cohorts by the settings that one model has several values of on one task, as in ", epochs 3".
+def _by_settings(cohorts: Sequence[Cohort]) -> dict[tuple[tuple[str, str], ...], list[Cohort]]:
+    """Splits the cohorts by the settings that one model has several values of on one task, such as the epochs.
 
     Any other setting may differ from task to task, as a paper's learning rates do.
     """
     settings = {cohort: _settings(cohort) for cohort in cohorts}
     varied: set[str] = set()
-    for first, *others in grouped(cohorts, lambda cohort: (cohort.model, cohort.task)).values():
+    for first, *others in grouped(cohorts, lambda cohort: (cohort.model_hash, cohort.task)).values():
         for other in others:
             varied.update(key for key, value in settings[first].items() if settings[other].get(key) != value)
-    return grouped(cohorts, lambda cohort: "".join(f", {key} {settings[cohort].get(key)}" for key in sorted(varied)))
+    return grouped(cohorts, lambda cohort: tuple((key, str(settings[cohort].get(key))) for key in sorted(varied)))
 
 
 def _settings(cohort: Cohort) -> dict[str, object]:
@@ -163,14 +179,18 @@ def _settings(cohort: Cohort) -> dict[str, object]:
 
 
 def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:
-    """A model may still have a task twice, on other data. Then only the cohorts' names tell which belong together."""
-    if len({(cohort.task, cohort.text) for cohort in cohorts}) == len(cohorts):
-        yield cohorts
-    else:
-        yield from grouped(cohorts, lambda cohort: cohort.name).values()
+    """A model may still have a task twice, on other data. Neither of those joins the mean of the other tasks."""
+    unique = []
+    for of_task in grouped(cohorts, lambda cohort: (cohort.task, cohort.text)).values():
+        if len(of_task) == 1:
+            unique += of_task
+        else:
+            yield from ([cohort] for cohort in of_task)
+    if unique:
+        yield unique
 
 
-def _suite(cohorts: Sequence[Cohort], heading: str) -> Suite:
+def _suite(cohorts: Sequence[Cohort], key: SuiteKey) -> Suite:
     first = cohorts[0]
     by_task = {cohort.subject or cohort.quantity: cohort for cohort in cohorts}
     if first.text and len(by_task) < len(cohorts):  # only their folders tell the texts apart
@@ -191,10 +211,11 @@ def _suite(cohorts: Sequence[Cohort], heading: str) -> Suite:
         variants=complete,
         unfinished=labels - {variant.label for variant in complete},
         model=first.model,
+        model_hash=first.model_hash,
         quantity=first.quantity,
         parts={task: by_task[task] for task in tasks},
         rows=rows,
-        heading=heading,
+        key=key,
     )
 
 

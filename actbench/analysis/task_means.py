@@ -41,14 +41,16 @@ def task_means(results: Results, tasks: Sequence[str]) -> dict[str, float]:
     return {task: fmean(mean_by_pretraining(results[task]).values()) for task in tasks if task in results}
 
 
+def differences_by_seed(treatment: Results, baseline: Results, tasks: Sequence[str]) -> dict[Any, float]:
+    """Each seed's difference of the means over `tasks`. A run without a partner of the same seeds is dropped."""
+    differences = {task: pair_up(treatment.get(task, {}), baseline.get(task, {})) for task in tasks}
+    return {seed: fmean(row) for seed, row in rows_by_seed(differences, tasks).items()}
+
+
 def mean_difference(treatment: Results, baseline: Results, tasks: Sequence[str]) -> Difference:
-    """Tests the difference of the means over `tasks`. A run without a partner of the same seeds is dropped."""
-    differences, dropped = {}, 0
-    for task in tasks:
-        first, second = treatment.get(task, {}), baseline.get(task, {})
-        differences[task] = pair_up(first, second)
-        dropped += len(first.keys() ^ second.keys())
-    return replace(t_test(seed_means(differences, tasks)), dropped=dropped)
+    """Tests the `differences_by_seed`, and counts the runs that they drop."""
+    dropped = sum(len(treatment.get(task, {}).keys() ^ baseline.get(task, {}).keys()) for task in tasks)
+    return replace(t_test(differences_by_seed(treatment, baseline, tasks).values()), dropped=dropped)
 
 
 def shared_draws(seeds: Iterable[tuple[int, int]]) -> set[int]:

@@ -1,7 +1,4 @@
-"""The one rule that turns a difference into a verdict, and the words that people read for it.
-
-`try`, studies, claims and `actbench verdict` all call `decide`. They differ only in their `Policy`.
-"""
+"""The one rule that turns a confidence interval into a verdict, and the words that people read for it."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -9,60 +6,67 @@ from typing import Literal
 from actbench.analysis.estimates import Interval
 
 # These are the values in JSON and CSV. People read `in_words` of them.
-Verdict = Literal["better", "worse", "level", "not shown", "too few seeds", "runs failed"]
+Withheld = Literal["too few seeds", "runs failed", "no verdict", "not tested"]
+Verdict = Literal["better", "worse", "lower", "higher", "level", "not shown"] | Withheld
 ClaimVerdict = Literal["refuted", "not supported", "cannot be judged", "supported"]  # the worst first
 Direction = Literal["lower", "higher"]
 
 ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5 %: 2 / 2**6 = 0.031
-MARGIN = 0.01  # nats, or 1 % of perplexity: losses that differ by less are level, unless a study says otherwise
+MARGIN = 0.005  # nats, or 0.5 % of perplexity: the gains that persist in others' long trainings begin here
 LIMIT = "A lead may be a head start: only a comparison of two lengths shows whether it lasts."
-UNTESTED = "not tested"  # in the place of a verdict: a pretrained checkpoint has no pre-training seeds
-NO_VERDICT = "no verdict"  # likewise: the measure has failed its control
-
-ON_CLAIM: dict[Verdict, ClaimVerdict] = {  # that one side is better
-    "better": "supported",
-    "worse": "refuted",
-    "level": "refuted",
-    "not shown": "not supported",
-    "too few seeds": "cannot be judged",
-    "runs failed": "cannot be judged",
-}
+SIGNIFICANT: tuple[Verdict, ...] = ("better", "worse", "lower", "higher")
+WORDS = {"level": "equivalent", "not shown": "inconclusive", "not supported": "inconclusive"}
 
 
 @dataclass(frozen=True, kw_only=True)
 class Policy:
-    """What a verdict takes. Without a `margin`, no difference is level.
+    """What a verdict takes. Without a `margin`, nothing is equivalent.
 
-    The runs that survive a divergence may be the lucky ones, so they get a verdict only if it `judges_survivors`.
+    `better` is None for a metric that has no better direction. With `allows_unpaired`, variants that share too few
+    seeds get Welch's test.
     """
 
-    margin: float | None = None
+    margin: float | None = MARGIN
     fewest_seeds: int = ENOUGH_PAIRS
-    judges_survivors: bool = False
-    better: Direction = "lower"
+    better: Direction | None = "lower"
+    allows_unpaired: bool = False
 
 
-def decide(interval: Interval | None, seeds: int, policy: Policy, *, has_failures: bool = False) -> Verdict:
+def decide(interval: Interval | None, seeds: int, policy: Policy) -> Verdict:
     """The verdict on a difference with this interval, which is already corrected for its family of tests.
 
-    An interval within the margin is level even if it excludes zero. That is two one-sided tests (Schuirmann 1987),
-    each at 2.5 % or less.
+    An interval that excludes zero is better or worse, however small the difference. One that includes zero and lies
+    within the margin shows equivalence, by two one-sided tests (Schuirmann 1987).
     """
-    if has_failures and not policy.judges_survivors:
-        return "runs failed"
     if seeds < policy.fewest_seeds:
         return "too few seeds"
     if interval is None:
         return "not shown"
     low, high = interval
-    if policy.margin is not None and -policy.margin < low and high < policy.margin:
-        return "level"
     if low <= 0 <= high:
-        return "not shown"
-    is_lower = high < 0
-    return "better" if is_lower == (policy.better == "lower") else "worse"
+        return "level" if lies_within(interval, policy.margin) else "not shown"
+    direction: Direction = "lower" if high < 0 else "higher"
+    if policy.better is None:
+        return direction
+    return "better" if direction == policy.better else "worse"
 
 
-def in_words(verdict: str) -> str:
+def lies_within(interval: Interval | None, margin: float | None) -> bool:
+    """Whether the whole interval lies within ± the margin."""
+    return interval is not None and margin is not None and max(map(abs, interval)) < margin
+
+
+def on_claim(verdict: Verdict) -> ClaimVerdict:
+    """What a verdict means for the claim that the variant is better."""
+    if verdict == "better":
+        return "supported"
+    if verdict == "worse":
+        return "refuted"
+    return "not supported" if verdict in ("level", "not shown") else "cannot be judged"
+
+
+def in_words(verdict: str, is_below_margin: bool = False) -> str:
     """A verdict on a difference or on a claim, as people read it."""
-    return "inconclusive" if verdict in ("not shown", "not supported") else verdict
+    if is_below_margin and verdict in SIGNIFICANT:
+        return f"{verdict} (by less than the margin)"
+    return WORDS.get(verdict, verdict)

@@ -5,14 +5,22 @@ from typing import Annotated, Literal
 
 import typer
 
-from actbench.cli.options import AllRunsArgument, FigureOption, JsonOption, LookInOption, runs_to_compare
+from actbench.cli.options import (
+    AllRunsArgument,
+    BaselineOption,
+    FigureOption,
+    JsonOption,
+    LookInOption,
+    runs_to_compare,
+    with_tuned_rates,
+)
 from actbench.cli.output import TableOption, print_tables, write_table
 from actbench.files import RUNS
 
 
 def compare(
     run: AllRunsArgument = None,
-    baseline: Annotated[str, typer.Option(help="The activation to compare the others with.")] = "gelu",
+    baseline: BaselineOption = None,
     curve: Annotated[
         Literal["validation", "train"], typer.Option(help="The loss to use; the training loss is smoothed.")
     ] = "validation",
@@ -28,12 +36,13 @@ def compare(
 
     Example: actbench compare runs/gpt-nano-* --baseline gelu -o speedups.svg
     """
+    from actbench.analysis.baselines import default_baseline
     from actbench.analysis.speedups import speedups
     from actbench.report.figures.results import plot_speedups
     from actbench.report.tables.costs import speedup_table
 
-    named = runs_to_compare(run, runs)
-    results = speedups(named, baseline, curve)
+    named, tuned_keys = with_tuned_rates(runs_to_compare(run, runs))
+    results = speedups(named, baseline or default_baseline(named), curve, tuned_keys)
     plot_speedups(results, output, curve)
     results_table = speedup_table(results, curve, named)
     write_table(results_table, table)

@@ -63,8 +63,15 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
     return user_path(folder)
 
 
+BaselineOption = Annotated[
+    str | None,
+    typer.Option(help="The activation to compare the others with. Default: gelu, swiglu, or else the first trained."),
+]
 MarginOption = Annotated[
-    float, typer.Option(help="Losses that surely differ by less, in nats, are level.", callback=positive)
+    float | None,
+    typer.Option(
+        help="The smallest difference of losses that matters, in nats.", show_default="0.005", callback=positive
+    ),
 ]
 # No shell has expanded a ~ if $ACTBENCH_RUNS comes from a .env file.
 RunsOption = Annotated[
@@ -200,6 +207,26 @@ def runs_to_compare(references: list[str] | None, folder: Path, where: str | Non
     if len(compared) < len(runs):
         log.info(f"left out: the runs with seed {GRID_SEED}, which tried the points of a grid")
     return compared
+
+
+def with_tuned_rates(runs: list[Run]) -> tuple[list[Run], list[str]]:
+    """The runs to compare, and the recipe keys in which they may differ because a study has tuned them."""
+    from actbench.analysis.grids import GRID_SEED
+    from actbench.analysis.tuning import RATE, at_tuned_rates
+    from actbench.store import Run
+    from actbench.store.index import records
+
+    tuning_runs = []
+    for folder in dict.fromkeys(run.folder.parent for run in runs):
+        table, _damaged = records(folder)
+        tuning_runs += [Run(record.folder) for record in table if record.value("seed") == GRID_SEED]
+    tuned = at_tuned_rates(runs, [run for run in tuning_runs if run.kind == "pretrain"])
+    if tuned is None:
+        return runs, []
+    log.info("each activation is compared at the learning rate that its grid chose")
+    if len(tuned) < len(runs):
+        log.info(f"left out: {len(runs) - len(tuned)} runs at other learning rates (to compare those, name them alone)")
+    return tuned, [RATE]
 
 
 def readable_runs(folder: Path) -> list[Any]:

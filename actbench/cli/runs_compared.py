@@ -6,6 +6,7 @@ import typer
 
 from actbench.cli.options import (
     AllRunsArgument,
+    BaselineOption,
     JsonOption,
     LookInOption,
     MarginOption,
@@ -13,6 +14,7 @@ from actbench.cli.options import (
     RunsOption,
     WhereOption,
     runs_to_compare,
+    with_tuned_rates,
 )
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, nearest
@@ -78,9 +80,7 @@ def _difference(row: "NumberPair") -> list[str]:
 def test(
     run: AllRunsArgument = None,
     where: WhereOption = None,
-    baseline: Annotated[
-        str | None, typer.Option(help="The activation that the others are compared with.", show_default="gelu")
-    ] = None,
+    baseline: BaselineOption = None,
     difference: Annotated[
         float | None, typer.Option(help="Difference to detect: nats of loss, or score points.")
     ] = None,
@@ -88,7 +88,7 @@ def test(
         str, typer.Option(metavar="KEYS", help="Fine-tuning settings chosen on the selection set, as in lr.")
     ] = "",
     power: Annotated[float, typer.Option(help="Statistical power, between 0.05 and 1.")] = 0.8,
-    margin: MarginOption = 0.01,
+    margin: MarginOption = None,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
@@ -113,13 +113,18 @@ def test(
     problems += [Problem(f"'{key}' cannot be chosen", "--grid", hint=nearest(key, known)) for key in unknown]
     if problems:
         raise BadInput(problems)
+    from actbench.analysis.baselines import default_baseline
     from actbench.analysis.comparisons import compare as compare_with_baseline
+    from actbench.analysis.verdicts import MARGIN
     from actbench.report.findings import findings
     from actbench.report.short_runs import length_notes
     from actbench.report.tables.differences import result_tables
+    from actbench.report.tables.verdicts import verdict_rows
 
-    chosen = runs_to_compare(run, runs, where)
-    family = compare_with_baseline(chosen, baseline or "gelu", settings, margin=margin)
+    chosen, tuned_keys = with_tuned_rates(runs_to_compare(run, runs, where))
+    family = compare_with_baseline(
+        chosen, baseline or default_baseline(chosen), settings + tuned_keys, margin=margin or MARGIN
+    )
     if not family.all:
         message = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
         if any(run.manifest is not None for run in chosen):
@@ -132,9 +137,10 @@ def test(
     if difference is not None and family.on_tasks and (family.pretraining or family.evaluation):
         message = "is ambiguous: the runs have both losses (nats) and task scores (points)"
         raise BadInput(Problem(message, "--difference", hint="--where kind=pretrain, or finetune or evaluate"))
-    tables, sentences = result_tables(family, difference, power), findings(family)
+    tables, sentences = [*result_tables(family, difference, power), verdict_rows(family)], findings(family)
+    tables = [table for table in tables if table.rows]
     if as_json:
-        facts = {"baseline": family.baseline, "comparisons": family.tested}
+        facts = {"baseline": str(family.baseline), "comparisons": family.tested}
         print_json({**facts, "tables": [table.to_json() for table in tables], "verdicts": sentences})
         return
     print("\n".join(table.to_text(terminal_width()) for table in tables))

@@ -11,10 +11,10 @@ from actbench.cli.options import (
     JsonOption,
     LauncherOption,
     LauncherSetOption,
+    MarginOption,
     RunsOption,
     SetOption,
     launcher_options,
-    positive,
 )
 from actbench.cli.output import print_json, terminal_width
 from actbench.errors import RunFailed, redraws
@@ -62,13 +62,7 @@ def try_(
     block: Annotated[
         bool, typer.Option("--block", help="Your class is a whole feed-forward block, with its own matrices.")
     ] = False,
-    margin: Annotated[
-        float | None,
-        typer.Option(
-            help="Losses that surely differ by less, in nats, are level. Default: 0.005 in the long runs, else 0.01.",
-            callback=positive,
-        ),
-    ] = None,
+    margin: MarginOption = None,
     optimizer: Annotated[
         str | None, typer.Option(help="muon (default) or adamw: the same decoder, each at its own learning rate.")
     ] = None,

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from actbench.cli.options import JsonOption
+from actbench.cli.options import JsonOption, MarginOption
 from actbench.cli.output import print_json, terminal_width
 from actbench.messages import log
 
@@ -30,6 +30,7 @@ def verdict(
     by: Annotated[
         str | None, typer.Option(metavar="COLUMNS", help="The table's columns that name a variant, comma-separated.")
     ] = None,
+    margin: MarginOption = None,
     output: Annotated[
         Path | None, typer.Option("-o", "--output", help="Draw the differences into an .svg, .png or .pdf file.")
     ] = None,
@@ -41,9 +42,10 @@ def verdict(
 
     Example: actbench verdict logs/relu2 logs/mine
     """
+    from actbench.analysis.verdicts import MARGIN
     from actbench.verdict.summary import summarise
 
-    summary = summarise(paths, baseline=baseline, metric=metric, better=better, by=by)
+    summary = summarise(paths, baseline=baseline, metric=metric, better=better, by=by, margin=margin or MARGIN)
     if output is not None:
         summary.plot(output)
         log.info(f"wrote {output}")

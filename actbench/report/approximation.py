@@ -7,9 +7,8 @@ from statistics import median
 
 import numpy as np
 
-from actbench.analysis.approximation import EXACT, TARGETS, Fit, piecewise_bound, slopes
+from actbench.analysis.approximation import EXACT, TARGETS, Fit, mean_slope, piecewise_bound, slopes
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.statistics import paired_difference
 from actbench.config.placement import short_name
 from actbench.report.figures.drawing import MUTED, Line, LinePanel, colours, line_figure, save
 from actbench.report.tables.table import Table, estimate, number, text
@@ -26,7 +25,7 @@ def _slopes_table(fits: Sequence[Fit]) -> Table:
     rows = []
     for (target, activation), sizes in grouped(fits, lambda fit: (fit.target, fit.activation)).items():
         by_seed = slopes(sizes)
-        slope = paired_difference(by_seed, dict.fromkeys(by_seed, 0.0))
+        slope = mean_slope(by_seed)
         exact_sizes = [fit.parameters for fit in sizes if median(fit.largest.values()) <= EXACT]
         rows.append(
             {

@@ -1,18 +1,20 @@
-"""The caveats of a report: one sentence for each limitation that the runs' records reveal."""
+"""The scope of a report: a sentence for each limit that its runs set to what a verdict is about.
+
+What could make a verdict wrong does not belong here. The analysis then gives none: see analysis/observations.py.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped, seed_key
-from actbench.analysis.comparisons import cohorts_by_result, result_of, sizes_differ
+from actbench.analysis.comparisons import cohorts_by_result
 from actbench.analysis.labels import activation_label, without_attention, without_scale
 from actbench.analysis.task_means import shared_draws
 from actbench.config import Recipe
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
 from actbench.store.schema import MANY_CUT
-from actbench.training.compat import corrected_faults
 
 # The papers' smallest models and shortest training runs exceed these.
 PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
@@ -22,7 +24,7 @@ INCOMPARABLE = "cannot be compared with published ones"
 def caveats(
     runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = (), tuning_runs: Sequence[Run] = ()
 ) -> list[str]:
-    """Returns caveats on missing runs, small scale, stand-in data and unequal treatment.
+    """Returns caveats on missing runs, small scale, stand-in data and tuning.
 
     `chosen` are the grid-searched keys, and `tuning_runs` the runs of grids over recipe keys.
     """
@@ -33,19 +35,15 @@ def caveats(
     return [
         *_unfinished(runs),
         *_leaks(runs),
-        *_outdated(finished),
         *_pretraining([run for run in finished if run.measure == "pretrain"]),
         *_task_data(finished),
         *draw_notes(compared),
         *_hollow_scores(finished),
-        *_same_scores(compared),
-        *_unmatched_sizes(models, baseline),
         *_outputs_alone_matched(compared),
         *_two_baselines(compared, baseline),
         *machine_caveats(compared),
         *_unequal_dropout(compared),
         *_shared_learning_rates([cohort for cohort in models if cohort.runs[0].recipe.name not in tuned]),
-        *_untuned(models, tuning_runs),
         *_unequal_searches(compared, baseline),
     ]
 
@@ -70,22 +68,13 @@ def _unfinished(runs: Sequence[Run]) -> Iterator[str]:
     statuses = Counter(run.status for run in runs if run.status != "finished")
     if statuses:
         how = join(f"{number} {status}" for status, number in sorted(statuses.items()))
-        yield (
-            f"{plural(statuses.total(), 'run')} not finished and left out of every number ({how}). Where an activation "
-            "fails often, its finished runs are a biased sample."
-        )
+        yield f"{plural(statuses.total(), 'run')} not finished and left out of every number ({how})."
 
 
 def _leaks(runs: Sequence[Run]) -> Iterator[str]:
     labels = Counter(activation_label(run.recipe.model) for run in runs if run.leaked)
     for label, number in labels.items():
         yield f"{label} gets no verdict: it let the model see later tokens in {plural(number, 'run')}."
-
-
-def _outdated(runs: Sequence[Run]) -> Iterator[str]:
-    faults = Counter(fault for run in runs for fault in corrected_faults(run))
-    for fault, number in faults.items():
-        yield f"An earlier version trained the model of {plural(number, 'run')} with {fault}: train it again."
 
 
 def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
@@ -106,14 +95,14 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
     timed = {recipe.name for recipe in recipes if recipe.budget.minutes}
     if timed:
         yield (
-            f"{join(sorted(timed))}: the budget is in minutes, so a slower activation, or a run on a busier machine, "
-            "saw fewer tokens."
+            f"{join(sorted(timed))}: the budget is in minutes, so the verdicts are at equal training time. "
+            "A slower activation saw fewer tokens."
         )
     as_released = {run.recipe.name for run in runs if run.info["recipe"]["model"].get("ffn_in_std") == "as_released"}
     if as_released:
         yield (
             f"{join(sorted(as_released))}: the weights into the feed-forward blocks start as RAFT's code released "
-            "them, smaller before a rational function. A pair there differs in more than the activation."
+            "them, smaller before a rational function. A verdict there is on the activation with its initialisation."
         )
 
 
@@ -162,8 +151,8 @@ def draw_notes(compared: Iterable[Cohort]) -> list[str]:
         if draws and isinstance(cohort.train_size, int):
             shared.setdefault(cohort.train_size, set()).update(draws)
     return [
-        f"The pairs share {plural(len(draws), 'draw')} of {size:,} examples, so an interval holds only for those "
-        "examples. In a study's follow-up, draws: per_pair gives each pair its own."
+        f"The pairs share {plural(len(draws), 'draw')} of {size:,} examples, so a verdict is about those subsets. "
+        "For one about any subset of that size, give a study's follow-up draws: per_pair."
         for size, draws in sorted(shared.items())
     ]
 
@@ -176,12 +165,8 @@ def _hollow_scores(runs: Sequence[Run]) -> Iterator[str]:
             shares += [share for name, share in run.summary.get("truncated", {}).items() if name != "train"]
         if max(shares, default=0.0) >= MANY_CUT:
             yield f"On {task}, {max(shares):.0%} of the scored examples are longer than a model reads, and were cut."
-        n_constant = sum(run.answers_constantly for run in of_task)
-        if n_constant:
-            yield (
-                f"On {task}, every example gets the same answer in {n_constant} of {plural(len(of_task), 'run')}. "
-                "Such a score is that of a constant, and says nothing about the activation."
-            )
+        if n_constant := sum(run.answers_constantly for run in of_task):
+            yield f"On {task}, every example gets the same answer in {n_constant} of {plural(len(of_task), 'run')}."
 
 
 def _tasks(runs: Iterable[Run]) -> str:
@@ -195,38 +180,6 @@ def _subset_size(run: Run) -> str:
     paradigms = f", {data['paradigms']} of {data['of_paradigms']} paradigms" if "paradigms" in data else ""
     of = "items" if data["of"] is None else f"of {data['of']:,}"
     return f"{run.info['task']['name']} ({data['items']:,} {of}{paradigms})"
-
-
-def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
-    """Infers a constant answer from equal scores, for runs that have not recorded whether they give one."""
-    scores: dict[str, list[float]] = {}
-    for cohort in compared:
-        has_record = all("constant_answer" in run.summary for run in cohort.runs)
-        if cohort.measure == "finetune" and not has_record:
-            scores.setdefault(str(cohort.task), []).extend(map(result_of, cohort.runs))
-    constant = [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]
-    if constant:
-        yield (
-            f"All runs have the same score {join(constant)}: they predict (nearly) the same label for every example. "
-            "Models that have learnt more may differ there."
-        )
-
-
-def _unmatched_sizes(models: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
-    for cohort in models:
-        partner = cohort.find_variant(baseline_in(cohort, baseline))
-        if partner is None:
-            continue
-        uneven = []
-        for variant in cohort.variants:
-            ratio = variant.parameters / partner.parameters
-            if sizes_differ(ratio):
-                uneven.append(f"{variant.label} {fixed(1, '+')(100 * (ratio - 1))} %")
-        if uneven:
-            yield (
-                f"{cohort.name}: sizes are not matched. Parameters relative to {baseline_in(cohort, baseline)}: "
-                f"{join(uneven)}. Differences may be due to size."
-            )
 
 
 def _outputs_alone_matched(compared: Sequence[Cohort]) -> Iterator[str]:
@@ -286,10 +239,6 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
         return parts if hardware.get("fused_dropout") else 0
 
     with_dropout = [cohort for cohort in compared if cohort.runs[0].recipe.model.dropout]
-    for cohort in with_dropout:
-        attentions = {run.recipe.model.attention for run in cohort.runs}
-        if attentions > {"softmax"} and cohort.runs[0].recipe.model.has_feed_forward:
-            yield f"{' '.join(cohort.title)}: only softmax has dropout on its attention weights; the kernels have none."
     names = [" ".join(cohort.title) for cohort in with_dropout if len(set(map(drawn_by, cohort.runs))) > 1]
     if names:
         yield (
@@ -308,22 +257,9 @@ def _shared_learning_rates(models: Sequence[Cohort]) -> Iterator[str]:
     if shared:
         listed = join(f"{rate:g}" for rate in sorted(shared))
         yield (
-            f"Every activation of a model was trained at the same learning rate ({listed}). "
-            "If that was chosen for one of them, the others are at a disadvantage that more seeds cannot reveal."
+            f"Every activation of a model was trained at the same learning rate ({listed}), "
+            "and the verdicts are for that learning rate. A study's grid compares each at its own best."
         )
-
-
-def _untuned(models: Sequence[Cohort], tuning_runs: Sequence[Run]) -> Iterator[str]:
-    """Yields a caveat where a grid search tuned the recipe for some of a model's activations only."""
-    points = Counter((run.recipe.name, activation_label(run.recipe.model)) for run in tuning_runs)
-    for cohort in models:
-        recipes = {variant.label: variant.first.recipe for variant in cohort.variants}
-        untuned = [name for name, recipe in recipes.items() if points[recipe.name, activation_label(recipe.model)] < 2]
-        if 0 < len(untuned) < len(recipes):
-            yield (
-                f"{cohort.name}: a grid tuned the other activations, but not {join(untuned)}. A difference there may "
-                "be due to settings, such as the learning rate."
-            )
 
 
 def _unequal_searches(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
@@ -344,6 +280,6 @@ def _unequal_searches(compared: Sequence[Cohort], baseline: Baseline) -> Iterato
     for (fewer, more), places in uneven.items():
         yield (
             f"The selection set chose the settings of {baseline} among {fewer} of a grid, and those of {more}, on "
-            f"{join(dict.fromkeys(places))}. A larger search finds better points by chance alone, so part of the "
-            "difference may be due to the search."
+            f"{join(dict.fromkeys(places))}. A verdict there is on the activation with its search. The reported "
+            "scores had no part in the choice."
         )

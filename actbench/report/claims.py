@@ -8,7 +8,7 @@ from typing import NamedTuple, TypedDict
 from actbench.analysis.claims import (
     Change,
     Claim,
-    Finding,
+    ClaimFinding,
     PlannedMean,
     Statement,
     Verdict,
@@ -20,11 +20,10 @@ from actbench.analysis.claims import (
 )
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.layer_shapes import LayerEffect
-from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
+from actbench.analysis.statistics import Difference
 from actbench.analysis.suites import Suite
 from actbench.analysis.verdicts import in_words
 from actbench.report.caveats import draw_notes
-from actbench.report.findings import size_notes
 from actbench.report.numbers import (
     count,
     difference_cell,
@@ -36,7 +35,8 @@ from actbench.report.numbers import (
     plural,
     value_range,
 )
-from actbench.report.quantities import WORDINGS, control_result, measured, shape_notes
+from actbench.report.quantities import WORDINGS, control_result, measured
+from actbench.report.sentences import sentence
 from actbench.report.short_runs import Training, course_note, is_short, tokens_per_parameter, training_of
 from actbench.report.tables.scores import marked_task
 
@@ -141,8 +141,7 @@ def claim_text(
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
     history = ADDED if is_added else preregistration(claim, statements)
     tested = f"{_tested(claim, claimed, family)} {history}".rstrip()
-    cautions = [*_within_margin(results), *size_notes(list(filter(claim.is_about, claimed)))]
-    cautions += [*shape_notes(claimed), *beside_paper(results)]
+    cautions = [*_within_margin(claim, claimed), *beside_paper(results)]
     if any(result.difference for result in results):
         cautions += _on_tasks(claimed)
     if not history:
@@ -160,6 +159,8 @@ def claim_text(
             opening += f" In this measure, {control_result(result.failed_control)}."
             if amount := _amount_over_models([result], claim):
                 opening += f" The activations differ by {amount}."
+        elif result.difference and result.difference.withheld:
+            opening += f" In {result.model}, {result.why}."
     meaning = brief = " ".join([opening, *context])
     if len(results) == 1 and is_judged:
         brief = " ".join([f"{row.ours}.", *context])
@@ -171,7 +172,7 @@ def claim_text(
     )
 
 
-def claim_row(claim: Claim, findings: Sequence[Finding], trainings: Sequence[Training]) -> ClaimRow:
+def claim_row(claim: Claim, findings: Sequence[ClaimFinding], trainings: Sequence[Training]) -> ClaimRow:
     """The claim's cells. Several models give ranges."""
     parameters = steps = ""
     if trainings:
@@ -198,20 +199,19 @@ def _tested(claim: Claim, claimed: Sequence[Comparison], family: Family) -> str:
     return f"{tested} {wording.definition}".rstrip()
 
 
-def beside_paper(findings: Sequence[Finding]) -> list[str]:
+def beside_paper(findings: Sequence[ClaimFinding]) -> list[str]:
     """Says whether each interval holds the paper's figure, where the two can be compared."""
     sentences = []
     for finding in findings:
         if finding.holds_paper is not None:
             whose = f" of {finding.model}" if len(findings) > 1 else ""
             verb = "holds" if finding.holds_paper else "excludes"
-            caveat = ", but that is no verdict" if finding.verdict == "cannot be judged" else ""
-            sentences.append(f"The interval{whose} {verb} the paper's figure{caveat}.")
+            sentences.append(f"The interval{whose} {verb} the paper's figure.")
     return sentences
 
 
 def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
-    """Names the tasks of a mean, constant answers, and the draws of examples that the pairs share."""
+    """Names the tasks of a mean, and the draws of examples that the pairs share."""
     sentences, cohorts = [], []
     for comparison in claimed:
         parts = [comparison.cohort]
@@ -222,8 +222,6 @@ def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
         elif comparison.cohort.task and comparison.variant.first.info["data"].get("subset"):
             sentences.append("The task is a subset of the published set.")
         cohorts += parts
-        if any(run.answers_constantly for part in parts for run in part.runs):
-            sentences.append("One run or more gives every example the same answer, and so has the score of a constant.")
     return [*dict.fromkeys(sentences), *draw_notes(cohorts)]
 
 
@@ -239,13 +237,14 @@ def _scope(claimed: Sequence[Comparison]) -> list[str]:
     return [f"Measured at {', and at '.join(dict.fromkeys(sizes))}."] if sizes else []
 
 
-def _within_margin(findings: Sequence[Finding]) -> list[str]:
-    """A claim is decided by the sign of a difference, which may still be too small for the study's tables to count."""
-    return [
-        f"In {finding.model} the two differ by less than {finding.difference.margin:g} nats, which counts as level."
-        for finding in findings
-        if finding.difference and finding.difference.is_level and not finding.failed_control
-    ]
+def _within_margin(claim: Claim, claimed: Sequence[Comparison]) -> list[str]:
+    """The sentence of each finding that is too small to matter, which the claim's verdict alone does not tell."""
+    sentences = []
+    for comparison in filter(claim.is_about, claimed):
+        finding = comparison.finding
+        if finding and (finding.is_below_margin or finding.verdict == "level"):
+            sentences.append(f"In {comparison.cohort.name}, {sentence(finding)}")
+    return sentences
 
 
 def _amount(difference: Difference, claim: Claim) -> str:
@@ -261,7 +260,7 @@ def _p(value: float) -> str:
     return f"p = {p_value(value)}".replace("= <", "<")
 
 
-def _amount_over_models(findings: Sequence[Finding], claim: Claim) -> str:
+def _amount_over_models(findings: Sequence[ClaimFinding], claim: Claim) -> str:
     """The one difference with its interval, or the lowest and the highest of several; empty if there is none."""
     effects = [finding.effect for finding in findings if finding.effect]
     if effects:
@@ -276,7 +275,7 @@ def _amount_over_models(findings: Sequence[Finding], claim: Claim) -> str:
     return scale.with_unit(value_range(means, fixed(digits_for(means, scale.digits), "+")))
 
 
-def _facts(finding: Finding) -> FindingFacts:
+def _facts(finding: ClaimFinding) -> FindingFacts:
     control = None
     if test := finding.control:
         mean, interval = test.difference.mean, test.difference.interval
@@ -317,7 +316,7 @@ def _late(change: Change) -> str:
     return f"{subject} {be} {change.verb} after {runs}."
 
 
-def _reason(finding: Finding, claim: Claim) -> str:
+def _reason(finding: ClaimFinding, claim: Claim) -> str:
     difference, effect = finding.difference, finding.effect
     if effect:
         share = f"{_share([effect])} is between layers, over {plural(effect.seeds, 'seed')}"
@@ -327,8 +326,6 @@ def _reason(finding: Finding, claim: Claim) -> str:
     if finding.failed_control:
         return f"since {control_result(finding.failed_control)}"
     over = f"{_amount(difference, claim)} over {plural(difference.pairs, 'seed')}"
-    if finding.why == "too few seeds":
-        return f"{over}; it takes {ENOUGH_PAIRS} to conclude"
     if finding.why or finding.p_value is None:
         return f"{over}; {finding.why}"
     against = f" against the margin of {claim.margin:g}" if claim.margin else ""

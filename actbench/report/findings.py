@@ -3,13 +3,13 @@
 from collections.abc import Collection, Iterator, Sequence
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family, sizes_differ
-from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.suites import Suite, with_controls
 from actbench.config.corpus import Corpus
 from actbench.config.placement import short_name
-from actbench.report.numbers import join, other_size, plural, scale_of, significant, value_range, with_interval
+from actbench.report.numbers import join, plural, value_range, with_interval
 from actbench.report.quantities import control_notes
+from actbench.report.sentences import sentence
 from actbench.report.tables.scores import task_name
 from actbench.store import Run
 
@@ -20,9 +20,9 @@ ONE_CHECKPOINT = (
 
 
 def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, list[str]]:
-    """Returns each model's findings: what is better or worse, what is level, and why the others are inconclusive.
+    """Returns each model's findings: a sentence for each comparison.
 
-    A comparison that is `shown` in another way gets no sentence, but keeps its warnings.
+    A comparison that is `shown` in another way gets no sentence.
     """
     untested = family.checkpoint_estimates
     means = [comparison for comparison in family.means if not comparison.cohort.from_checkpoint]
@@ -31,12 +31,11 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
     for model, comparisons in grouped([*family.all, *means], lambda comparison: comparison.cohort.name).items():
         baseline = family.baseline_of(comparisons[0].cohort)
         tested = [comparison for comparison in comparisons if comparison not in untested and comparison not in shown]
-        judged = [comparison for comparison in tested if not comparison.fails_control]
-        sentences = [*_significant(judged), *_level(judged), *_inconclusive(judged, baseline), *control_notes(tested)]
+        sentences = [*_sentences(tested), *_without_baseline(tested, baseline), *control_notes(tested)]
         estimates = [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]
         if estimates:
             sentences += [*estimates, ONE_CHECKPOINT]
-        sentences += [*same_loss_notes(comparisons), *size_notes(comparisons), *_without_result(comparisons)]
+        sentences += [*same_loss_notes(comparisons), *_without_result(comparisons)]
         if sentences:
             by_model[model] = sentences
         elif (
@@ -57,15 +56,16 @@ def _controlled_models(family: Family) -> set[str]:
     return models
 
 
-def size_notes(comparisons: Sequence[Comparison]) -> list[str]:
-    """A sentence for each pair of activations whose models differ in size."""
+def no_verdict_notes(comparisons: Sequence[Comparison]) -> list[str]:
+    """For the foot of a table: why each of these comparisons that is unfair, or rests on survivors, has no verdict."""
+    withheld = [
+        each for each in comparisons if each.difference and each.difference.withheld not in (None, "not tested")
+    ]
+    has_several_models = len({each.cohort.name for each in comparisons}) > 1
     notes = []
-    for comparison in comparisons:
-        if comparison.partner and sizes_differ(comparison.parameters_ratio):
-            model = f"{comparison.cohort.name} has {other_size(comparison.parameters_ratio)}"
-            pair = f"with {comparison.variant.label} than with {comparison.partner.label}"
-            notes.append(f"{model} {pair}, so a difference may be due to size.")
-    return list(dict.fromkeys(notes))
+    for model, of_model in grouped(withheld, lambda each: each.cohort.name).items():
+        notes += [f"{model}: {each}" if has_several_models else each for each in _sentences(of_model)]
+    return notes
 
 
 def same_loss_notes(comparisons: Sequence[Comparison]) -> list[str]:
@@ -92,67 +92,24 @@ def _estimate(comparison: Comparison) -> str:
     return f"On {task_name(comparison)}, {variant.label}{chosen} minus {partner.label} is {amount} points ({seeds})."
 
 
-def _significant(comparisons: Sequence[Comparison]) -> list[str]:
-    """A sentence for each significant difference: losses before scores, the best first."""
-    ranked = []
+def _sentences(comparisons: Sequence[Comparison]) -> Iterator[str]:
+    """The sentence of each finding. Tasks and texts that have no verdict for the same reason share one."""
+    places: dict[str, list[str]] = {}
     for comparison in comparisons:
-        difference, partner = comparison.difference, comparison.partner
-        if partner is None or difference is None or not difference.mean:
-            continue
-        if not difference.is_significant or difference.is_level:
-            continue
-        scale = scale_of(comparison.cohort.task)
-        gain = scale.better * difference.mean
-        amount = f"{significant(abs(gain), scale.digits - 1)} {scale.unit} {'better' if gain > 0 else 'worse'}"
-        sentence = f"{_on(_task_or_text(comparison))}{comparison.variant.label} is {amount} than {partner.label}."
-        ranked.append(((scale.better, -gain), sentence))
-    ranked.sort(key=lambda item: item[0])
-    return [sentence for _, sentence in ranked]
+        if comparison.finding and not comparison.fails_control:  # `control_notes` says more about those
+            places.setdefault(sentence(comparison.finding), []).append(_task_or_text(comparison))
+    for text, of_text in places.items():
+        where = join(place or "held-out text" for place in of_text) if any(of_text) else ""
+        yield f"On {where}, {text}" if where else text
 
 
-def _level(comparisons: Sequence[Comparison]) -> Iterator[str]:
-    """Yields one sentence for all activations that are level with the same partner on the same text."""
-    labels: dict[tuple[str, str, float | None], list[str]] = {}
-    for comparison in comparisons:
-        difference, partner = comparison.difference, comparison.partner
-        if partner and difference and difference.is_level:
-            key = (_task_or_text(comparison), partner.label, difference.margin)
-            labels.setdefault(key, []).append(comparison.variant.label)
-    for (where, against, margin), level in labels.items():
-        subject = f"{join(level)} {'is' if len(level) == 1 else 'are'}"
-        yield f"{_on(where)}{subject} level with {against}: within {margin:g} nats of it."
-
-
-def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
-    """Yields one sentence for all activations, tasks and texts that are inconclusive for the same reason."""
-    is_tuned = any("finetune" in comparison.variant.first.info for comparison in comparisons)
-    seeds = "pre-training seeds" if is_tuned else "seeds"
-    too_few = f"it takes {ENOUGH_PAIRS} {seeds} to tell"
-    labels_by_place: dict[tuple[str, str, str], list[str]] = {}  # by task or text, partner and reason
-    for comparison in comparisons:
-        difference, partner = comparison.difference, comparison.partner
-        if comparison.is_baseline or (difference and (difference.is_significant or difference.is_level)):
-            continue
-        if difference is None or partner is None:
-            against, reason = "", comparison.cohort.why_not_found(baseline)
-        elif 0 < difference.pairs < ENOUGH_PAIRS:
-            against, reason = partner.label, too_few
-        else:
-            against, reason = partner.label, difference.caution
-        labels_by_place.setdefault((_task_or_text(comparison), against, reason), []).append(comparison.variant.label)
-
-    places_by_labels: dict[tuple[str, str, str], list[str]] = {}  # by activations, partner and reason
-    for (place, against, reason), labels in labels_by_place.items():
-        places_by_labels.setdefault((join(labels), against, reason), []).append(place)
-
-    for (activations, against, reason), places in places_by_labels.items():
+def _without_baseline(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
+    alone = [each for each in comparisons if each.partner is None and not each.is_baseline]
+    for why, alike in grouped(alone, lambda each: each.cohort.why_not_found(baseline)).items():
+        places = dict.fromkeys(map(_task_or_text, alike))
         where = join(place or "held-out text" for place in places) if any(places) else ""
-        why = f" ({reason})" if reason else ""
-        if not against:
-            yield f"{_no(where)} comparison is possible for {activations}{why}."
-            continue
-        outcome = "has too few seeds" if reason == too_few else "is inconclusive"
-        yield f"{_on(where)}{'the' if where else 'The'} difference of {activations} to {against} {outcome}{why}."
+        labels = dict.fromkeys(each.variant.label for each in alike)
+        yield f"{_no(where)} comparison is possible for {join(labels)} ({why})."
 
 
 def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
@@ -162,11 +119,6 @@ def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
         if cohort.unfinished and not isinstance(cohort, Suite):
             labels = join(sorted(cohort.unfinished))
             yield f"{_no(_task_or_text(comparison))} run of {labels} has a result (failed or unfinished)."
-
-
-def _on(where: str) -> str:
-    """Begins a sentence on a task or text."""
-    return f"On {where}, " if where else ""
 
 
 def _no(where: str) -> str:

@@ -21,7 +21,7 @@ from actbench.analysis.comparisons import Comparison, Family, PlannedComparison,
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.first_looks import add_first_looks
 from actbench.analysis.labels import label
-from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
+from actbench.analysis.verdicts import MARGIN
 from actbench.errors import BadInput, plain
 from actbench.report.added import claims_on_added, namesake_notes
 from actbench.report.caveats import caveats
@@ -57,7 +57,7 @@ class StudyText:
     comparisons: tuple[PlannedComparison, ...] = ()
     statements: tuple[Statement, ...] = ()
     not_begun: int = 0  # the number of runs that have not started
-    margin: float = MARGIN  # nats within which losses are level
+    margin: float = MARGIN  # the smallest difference of losses that matters, in nats
     note: str = ""  # shown above the findings
     means: tuple[PlannedMean, ...] = ()  # those that its claims are about
     controls: Mapping[str, str] = field(default_factory=dict)  # by model
@@ -126,7 +126,8 @@ def write_report(
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
-    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls)
+    tuning_runs = list(chain(*tried))
+    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls, tuning_runs)
     add_first_looks(family, text.first_looks)
     worth = worths(family, shorter or {})
     contents = Contents(folder, family, chosen)
@@ -157,7 +158,7 @@ def write_report(
         caveats=[
             *_not_started(text.not_begun, family),
             *late_changes(text.statements),
-            *caveats(with_results, baseline, chosen, list(chain(*tried))),
+            *caveats(with_results, baseline, chosen, tuning_runs),
         ],
         sections=contents.sections(runs, fitted, tried, worth),
     )
@@ -197,8 +198,8 @@ def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:
     shown = []
     for comparison in contents.family.all + contents.family.means:
         is_claimed = any(claim.is_about(comparison) for claim in text.claims)
-        has_verdict = comparison.difference is not None and comparison.difference.pairs >= ENOUGH_PAIRS
-        if has_verdict and not comparison.fails_control and (is_claimed or comparison in contents.headline):
+        has_verdict = comparison.finding is not None and comparison.finding.has_verdict
+        if has_verdict and (is_claimed or comparison in contents.headline):
             shown.append(comparison)
     return shown
 

@@ -1,14 +1,14 @@
-"""How a report names each quantity, and what it says where a difference in one would mislead."""
+"""How a report names each quantity, and what it says of a control."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from actbench.analysis.comparisons import Comparison
 from actbench.analysis.controls import ControlTest
-from actbench.analysis.quantities import BETTER, MATRICES, Quantity, rank_by_shape
+from actbench.analysis.quantities import BETTER, Quantity
 from actbench.analysis.suites import TEXTS, TITLES, ZERO_SHOT
 from actbench.analysis.verdicts import ENOUGH_PAIRS
-from actbench.report.numbers import LOSS, SCORE, Scale, difference_cell, join, plural, significant
+from actbench.report.numbers import LOSS, SCORE, Scale, difference_cell, plural
 
 
 class Wording(NamedTuple):
@@ -67,10 +67,10 @@ def control_result(test: ControlTest) -> str:
     difference, scale = test.difference, WORDINGS[test.quantity].scale
     if difference.pairs < ENOUGH_PAIRS:
         return f"the control {test.model} has {plural(difference.pairs, 'paired seed')}, and it takes {ENOUGH_PAIRS}"
-    surely = "surely" if test.is_passed else "not surely"
+    how = "significantly" if test.is_passed else "not significantly"
     relation = "worse than" if test.quantity in BETTER else "different from"
     amount = scale.with_unit(difference_cell(difference, scale.digits))
-    return f"the control {test.model} is {surely} {relation} the baseline: {amount}"
+    return f"the control {test.model} is {how} {relation} the baseline: {amount}"
 
 
 def control_notes(comparisons: Sequence[Comparison]) -> list[str]:
@@ -80,25 +80,4 @@ def control_notes(comparisons: Sequence[Comparison]) -> list[str]:
         if comparison.control and comparison.fails_control:
             what = measured(comparison.cohort.quantity, comparison.cohort.subject)
             notes.append(f"The {what} gives no verdict, since {control_result(comparison.control)}.")
-    return list(dict.fromkeys(notes))
-
-
-def shape_notes(comparisons: Sequence[Comparison]) -> list[str]:
-    """Warns where ranks are compared between matrices of different shapes, and names the fair rivals."""
-    notes = []
-    for comparison in comparisons:
-        cohort, partner = comparison.cohort, comparison.partner
-        if partner is None or cohort.quantity not in MATRICES:
-            continue
-        ranks = {variant.label: rank_by_shape(variant.first, cohort.quantity) for variant in cohort.variants}
-        rank, of_partner = ranks[comparison.variant.label], ranks[partner.label]
-        if rank is None or of_partner is None or rank == of_partner:
-            continue
-        alike = [label for label in ranks if ranks[label] == rank]
-        favoured, other = (join(alike), partner.label) if rank > of_partner else (partner.label, join(alike))
-        gap = significant(abs(rank - of_partner), 2)
-        note = f"Shape alone favours {favoured} over {other}, by {gap} in random matrices."
-        if len(alike) > 1:
-            note += f" The fair comparison is between {join(alike)}, which have one shape."
-        notes.append(note)
     return list(dict.fromkeys(notes))

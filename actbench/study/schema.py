@@ -68,7 +68,7 @@ class Study(Section):
     comparisons: Several[PlannedComparison] = ()
     """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN
-    """nats: two losses are [level](statistics.md#better-worse-level-or-inconclusive) if they surely differ by less"""
+    """nats: the smallest difference of losses [that matters](statistics.md#better-worse-equivalent-or-inconclusive)"""
     exchange_rate: bool = False
     """also trains the baseline on two thirds of its budget, to say [what a difference is worth](#what-a-gain-is-worth)
     in tokens"""

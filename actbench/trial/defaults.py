@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
+from actbench.analysis.verdicts import MARGIN
 from actbench.config import load_recipe
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import NOTICE, log
@@ -25,7 +26,7 @@ def resolved(
     if asked.quick and trial.mode is not QUICK:
         hint = "leave out --recipe, --steps, --minutes, --set budget, --sizes, --thorough and --ladder"
         raise BadInput(Problem("stops after the first look, which only the usual trial has", "--quick", hint=hint))
-    return replace(trial, margin=trial.default_margin if margin is None else margin)
+    return replace(trial, margin=MARGIN if margin is None else margin)
 
 
 def _with_recipe(trial: Trial, recipe: Path, runs: Path) -> Trial:

@@ -13,7 +13,7 @@ from actbench.activations.arguments import BLOCK
 from actbench.activations.notation import split_activations as split_activations  # released here
 from actbench.activations.options import looks_like_block
 from actbench.activations.registry import is_built_in
-from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
+from actbench.analysis.verdicts import ENOUGH_PAIRS, MARGIN
 from actbench.config import ActivationSpec, Recipe, load_recipe
 from actbench.config.placement import activation_spec, short_name
 from actbench.config.reading.resolve import Source, apply_overrides
@@ -23,9 +23,8 @@ from actbench.study.shorter import why_not_shortened
 from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK, THOROUGH, USUAL, Mode
 from actbench.trial.names import digest
 from actbench.trial.scales import Scaled, at_both_scales
-from actbench.trial.settings import PLAIN_DECODER, Setting, budget_of, is_long_decoder, optimizer_of
+from actbench.trial.settings import PLAIN_DECODER, Setting, budget_of, optimizer_of
 
-LASTING_MARGIN = 0.005  # nats: the gains that last through others' long trainings begin here
 VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # of a run whose length is not its recipe's
 # An override applies to every rung of a ladder, and no value of these keys suits them all.
 RUNG_KEYS = ("name", "model.n_layers", "model.d_model", "model.d_ff", "budget.minutes", "optimizer.muon_lr")
@@ -127,14 +126,6 @@ class Trial:
         return self.seeds >= ENOUGH_PAIRS and not why_not_shortened(self.recipes[0])
 
     @property
-    def default_margin(self) -> float:
-        """The margin without --margin. Differences are smaller after long runs."""
-        if self.mode.has_first_look:
-            return LASTING_MARGIN
-        changes = [change for change in self.changes if _key(change) != "name"]
-        return LASTING_MARGIN if is_long_decoder(load_recipe(self.recipe, changes)) else MARGIN
-
-    @property
     def can_climb(self) -> bool:
         """Whether its model is the first rung of the ladder."""
         if optimizer_of(self.recipe) is None:
@@ -183,7 +174,7 @@ class Trial:
             words += ["--sizes", str(self.sizes)]
         if self.steps is not None:
             words += ["--steps", str(self.steps)]
-        if self.margin != self.default_margin:
+        if self.margin != MARGIN:
             words += ["--margin", f"{self.margin:g}"]
         if self.mode.option:
             words.append(self.mode.option)

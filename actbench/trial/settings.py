@@ -56,11 +56,6 @@ def shipped_name(file: Path) -> Path:
     return next((own for own in (*DECODERS.values(), *LONG_DECODERS.values()) if load_recipe(own) == recipe), file)
 
 
-def is_long_decoder(recipe: Recipe) -> bool:
-    """Whether the recipe is one of the LONG_DECODERS, or is made from one and has kept its name."""
-    return any(recipe.name == load_recipe(file).name for file in LONG_DECODERS.values())
-
-
 def two_lengths(first: Setting) -> list[Setting]:
     """The usual trial: one of the DECODERS for a first look, and the same model with a long schedule."""
     long = Setting(LONG_DECODERS[str(optimizer_of(first.file))], first.changes, "in the long runs")

@@ -2,6 +2,6 @@
 
 `formats.py` and `text.py` turn a log into entries, whose names `names.py` interprets. `curves.py` follows the entries
 to the ends of runs, `variants.py` sorts the paths by variant, and `logs.py` decides which of their files are runs.
-`table.py` reads runs from a table instead. `screening.py` decides which runs count, `comparison.py` tests those, and
-`summary.py` shows it all.
+`table.py` reads runs from a table instead. `screening.py` decides which runs count, `comparison.py` hands those to
+the analysis, and `summary.py` shows its findings.
 """

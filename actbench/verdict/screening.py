@@ -106,7 +106,7 @@ def _screen_unlabelled(runs: Sequence[LoggedRun]) -> None:
     usual = max(run.n_validations for run in runs)
     for run in runs:
         if run.n_validations < usual:
-            run.cautions.append(f"has {run.n_validations} of {usual} validations, and may be cut off")
+            run.fault = f"it is cut off after {run.n_validations} of {usual} validations"
 
 
 def _screen_values(runs: Sequence[LoggedRun]) -> None:
@@ -123,10 +123,7 @@ def _screen_seeds(runs: Sequence[LoggedRun], is_table: bool) -> None:
     for run in runs:
         if run.seed is None or n_with_seed[run.seed] == 1:
             continue
-        if len(n_with_seed) == 1:
-            run.cautions.append("has the same seed as all of its variant, so the verdict holds for that seed")
-            run.seed = None
-        elif is_table:
+        if is_table and len(n_with_seed) > 1:
             run.fault = "several rows have its variant and seed (tell them apart, as in --by activation,lr)"
         else:
             run.cautions.append(f"shares seed {run.seed} with another run, and their mean counts as one")

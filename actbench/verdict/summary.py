@@ -8,11 +8,13 @@ from typing import Any
 
 from actbench.activations.spelling import spelt_as
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.verdicts import ENOUGH_PAIRS, LIMIT, Direction, in_words
+from actbench.analysis.observations import Metric
+from actbench.analysis.verdicts import ENOUGH_PAIRS, LIMIT, MARGIN, SIGNIFICANT, Direction
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
+from actbench.report.sentences import VERDICT, sentence, verdict_facts
 from actbench.report.tables.table import Table, number, text
-from actbench.verdict.comparison import Comparison, by_seed, compare, direction
+from actbench.verdict.comparison import FEWEST_SEEDS, Comparison, compare_logged, metric_named, seed_of
 from actbench.verdict.logs import read_folders
 from actbench.verdict.names import DEFAULT_METRICS, TRAINING_LOSSES, canonical
 from actbench.verdict.runs import LoggedRun, show_label
@@ -21,21 +23,13 @@ from actbench.verdict.table import read_table
 from actbench.verdict.variants import variants_in, variants_of
 
 DIGITS = 5
-SENTENCES = {
-    "better": "{} is better than {}",
-    "worse": "{} is worse than {}",
-    "not shown": "{} against {} is inconclusive",
-    "too few seeds": "{} against {} has no interval, which takes two runs on each side and differences that vary",
-    "runs failed": "{} against {} has no verdict",
-}
 
 
 @dataclass(frozen=True)
 class Summary:
     """All runs that were read, and the comparisons of those that count."""
 
-    metric: str
-    better: Direction
+    metric: Metric
     baseline: str
     runs: list[LoggedRun]
     comparisons: list[Comparison]
@@ -47,8 +41,8 @@ class Summary:
             "results": self._rows(),
             "advice": self._sentences(),
             "failed": {run.source: run.fault for run in self.runs if run.fault},
-            "metric": self.metric,
-            "better": self.better,
+            "metric": self.metric.name,
+            "better": self.metric.better,
             "notes": list(self._notes()),
         }
 
@@ -57,15 +51,15 @@ class Summary:
         columns = [
             text("variant", "activation"),
             number("runs", lambda row: len(row["runs"])),
-            number(self.metric, "loss", fixed(DIGITS)),
+            number(self.metric.name, "loss", fixed(DIGITS)),
             number("difference", lambda row: with_interval(row.get("difference"), row.get("interval"), DIGITS, "+")),
             number("p", show=p_value),
             number("time", "time_ratio", "{:.3f}×".format),
-            text("verdict", show=in_words),
+            VERDICT,
         ]
         if any(run.model for run in self.runs):
             columns.insert(0, text("model"))
-        title = f"The last {self.metric} of each run, with 95 % intervals; {self.better} is better"
+        title = f"The last {self.metric.name} of each run, with 95 % intervals; {self.metric.better} is better"
         table = Table.of("verdict", title, columns, self._rows(), self._notes())
         return "\n".join([table.to_text(width), *self._sentences()])
 
@@ -74,22 +68,24 @@ class Summary:
         from actbench.report.figures.results import Dot, plot_dots
 
         dots = [Dot(self.baseline, 0.0, (0.0, 0.0), True, "baseline")]
-        for each in self.comparisons:
-            mean, is_significant = each.estimate.mean, each.verdict(self.better) in ("better", "worse")
-            caption = with_interval(mean, None, DIGITS, "+")
-            dots.append(Dot(self._label(each.runs[0]), mean, each.interval or (mean, mean), is_significant, caption))
-        plot_dots(dots, f"difference in {self.metric}, with 95 % interval; {self.better} is better", path)
+        dots += [Dot.of(each.finding, self._label(each.runs[0]), DIGITS) for each in self._with_results]
+        plot_dots(dots, f"difference in {self.metric.name}, with 95 % interval; {self.metric.better} is better", path)
+
+    @property
+    def _with_results(self) -> list[Comparison]:
+        return [each for each in self.comparisons if each.has_results]
 
     def _rows(self) -> list[dict[str, Any]]:
         rows = []
-        for model, comparisons in grouped(self.comparisons, lambda each: each.runs[0].model).items():
+        for model, comparisons in grouped(self._with_results, lambda each: each.model).items():
             baseline_runs = [run for run in counted(self.runs) if (run.model, run.variant) == (model, self.baseline)]
             rows.append({**_variant_facts(baseline_runs), "verdict": "baseline", "p": None})
             for each in comparisons:
+                difference = each.finding.difference
                 row = _variant_facts(each.runs)
-                row |= {"difference": each.estimate.mean, "interval": each.interval, "pairs": each.pairs}
-                row |= {"verdict": each.verdict(self.better), "p": each.p}
-                rows.append(row | {"test": "paired" if each.pairs else "welch", "time_ratio": each.time_ratio})
+                row |= {"difference": difference.mean, "interval": difference.interval, "pairs": difference.pairs}
+                row |= {**verdict_facts(each.finding), "p": difference.holm_p}
+                rows.append(row | {"test": "paired" if difference.pairs else "welch", "time_ratio": each.time_ratio})
         return rows
 
     def _notes(self) -> Iterator[str]:
@@ -97,8 +93,8 @@ class Summary:
             seeds = sorted({run.seed for run in runs if run.seed}, key=lambda seed: (len(seed), seed))
             ends = f" at {_unit(runs)} {_ends(runs, _unit(runs))}" if _unit(runs) else ""
             yield f"Read {label}{ends}; seeds: {join(seeds) or 'unknown'}. Its first run ends with {runs[0].line}"
-        if self.metric in TRAINING_LOSSES:
-            yield f"Most trainers mean their training loss by {self.metric}, not a validation."
+        if self.metric.name in TRAINING_LOSSES:
+            yield f"Most trainers mean their training loss by {self.metric.name}, not a validation."
         if later := next((run for run in counted(self.runs) if run.later_metric), None):
             yield f"{later.source} goes on to another metric, which --metric {later.later_metric} selects."
         for fault, runs in grouped(self.runs, lambda run: run.fault).items():
@@ -112,60 +108,38 @@ class Summary:
                 doubtful.setdefault(caution, []).append(run)
         for caution, runs in doubtful.items():
             yield f"Note that {_sources(runs)} {caution}."
-        tested = [each for each in self.comparisons if each.interval]
-        if any(each.verdict(self.better) in ("better", "worse") for each in tested):
+        tested = [each.finding for each in self.comparisons if each.finding.has_verdict]
+        if any(finding.verdict in SIGNIFICANT for finding in tested):
             yield LIMIT
-        if len(tested) > 1:
-            yield f"The p-values and intervals are corrected for {len(tested)} tests by Holm's method."
-        if any(min(len(by_seed(each.runs)), len(by_seed(each.baseline_runs))) < ENOUGH_PAIRS for each in tested):
+        if any(finding.difference.tests > 1 for finding in tested):
+            yield "The p-values and intervals of a model's comparisons are corrected by Holm's method."
+        if any(min(finding.n_seeds) < ENOUGH_PAIRS for finding in tested):
             yield (
-                f"With fewer than {ENOUGH_PAIRS} seeds, an interval rests on the assumption that the noise between "
-                "runs is normal, which so few cannot confirm."
+                f"This command gives a verdict from {FEWEST_SEEDS} seeds, and assumes normal noise between them. "
+                f"try, studies and runs test require {ENOUGH_PAIRS} paired seeds."
             )
 
     def _sentences(self) -> list[str]:
-        sentences = list(map(self._sentence, self.comparisons))
-        for runs in grouped(self.runs, lambda run: (run.model, run.variant)).values():
-            failures = [run for run in runs if run.failure]
-            if failures and not counted(runs):  # so it has no row
-                sentences.append(f"{self._label(runs[0])} has no verdict: {self._how_many_failed(failures)}.")
+        has_several_models = len({each.model for each in self.comparisons}) > 1
+        sentences = []
+        for each in self.comparisons:
+            where = f"In {each.model}, " if has_several_models else ""
+            sentences.append(where + sentence(each.finding))
         return sentences
 
-    def _how_many_failed(self, failures: Sequence[LoggedRun]) -> str:
-        clauses = []
-        for (variant, failure), failed in grouped(failures, lambda run: (run.variant, run.failure)).items():
-            total = sum((run.model, run.variant) == (failed[0].model, variant) for run in self.runs)
-            clauses.append(f"{len(failed)} of {total} runs of {variant} {failure}")
-        return join(clauses)
-
-    def _sentence(self, comparison: Comparison) -> str:
-        runs, baseline_runs = comparison.runs, comparison.baseline_runs
-        sentence = SENTENCES[comparison.verdict(self.better)].format(self._label(runs[0]), self.baseline)
-        if comparison.failures:
-            return f"{sentence}: {self._how_many_failed(comparison.failures)}, and the rest may be the lucky ones."
-        if comparison.interval and comparison.pairs:
-            sentence += f", by a paired t-test over {comparison.pairs} seeds"
-        elif comparison.interval:
-            sentence += f", by Welch's test of {len(runs)} runs against {len(baseline_runs)}, without pairs"
-        unit = _unit(runs)
-        ends = {run.end for run in runs + baseline_runs if run.unit == unit}
-        if unit == _unit(baseline_runs) and len(ends) > 1:
-            sentence += f". The {unit}s are unequal: {_ends(runs, unit)} against {_ends(baseline_runs, unit)}"
-        elif unit and unit == _unit(baseline_runs) and comparison.interval:
-            sentence += f", at {unit} {_ends(runs, unit)}"
-        sides = {(runs[0].model, variant) for variant in (runs[0].variant, self.baseline)}
-        left_out = [run for run in self.runs if run.fault and (run.model, run.variant) in sides]
-        if left_out:
-            sentence += f". That is without the {len(left_out)} left out above"
-        return f"{sentence}."
-
     def _label(self, run: LoggedRun) -> str:
-        has_several_models = len({each.runs[0].model for each in self.comparisons}) > 1
+        has_several_models = len({each.model for each in self._with_results}) > 1
         return f"{run.variant} in {run.model}" if has_several_models else run.variant
 
 
 def summarise(
-    paths: Sequence[Path], *, baseline: str | None, metric: str | None, better: Direction | None, by: str | None
+    paths: Sequence[Path],
+    *,
+    baseline: str | None,
+    metric: str | None,
+    better: Direction | None,
+    by: str | None,
+    margin: float = MARGIN,
 ) -> Summary:
     """Reads one table, or the logs of each variant, and tests the runs. Raises BadInput if none can be compared."""
     is_one_folder = len(paths) == 1 and paths[0].is_dir()
@@ -187,15 +161,16 @@ def summarise(
     runs = [run for run in runs if not run.is_side_file]
     screen(runs, is_table=is_table)
     faults = [Problem(run.fault, run.source) for run in runs if run.fault]
-    comparisons = compare(runs, baseline)
-    if not comparisons:
+    measured = metric_named(metric, better)
+    comparisons = compare_logged(runs, baseline, measured, margin)
+    if not any(each.has_results for each in comparisons):
         message = f"a verdict needs runs of {baseline} and of another variant of the same model"
         raise BadInput([Problem(message), *faults])
-    return Summary(metric, better or direction(metric), baseline, runs, comparisons, side_files)
+    return Summary(measured, baseline, runs, comparisons, side_files)
 
 
 def _variant_facts(runs: Sequence[LoggedRun]) -> dict[str, Any]:
-    values = by_seed(runs).values()
+    values = [fmean(run.value for run in of_seed) for of_seed in grouped(runs, seed_of).values()]
     return {
         "model": runs[0].model or None,
         "activation": runs[0].variant,

@@ -8,7 +8,7 @@ import pytest
 from actbench.analysis.comparisons import compare
 from actbench.analysis.exchange import Worth, in_tokens, worth_of
 from actbench.analysis.statistics import Difference, Spread, corrected, effect_size, ratio_interval, spread, t_test
-from actbench.trial.results.evidence import Course, Evidence, Failures, course, outlook, seeds_to_decide
+from actbench.analysis.trials import Course, Evidence, Failures, course, outlook, seeds_to_decide
 from support import fake_runs
 
 # Two-sided critical values of t with 5 degrees of freedom, at 5 % divided by 1, 2 and 3.
@@ -47,9 +47,10 @@ def settings(*means):
 @pytest.mark.parametrize(
     ("mean", "error", "verdict"),
     [
-        (7, 1, "level"),  # [4.4, 9.6]
+        (7, 1, "worse"),  # [4.4, 9.6]
         (8, 1, "worse"),  # [5.4, 10.6]
-        (-7, 1, "level"),
+        (-7, 1, "better"),
+        (2, 3, "level"),  # [-5.7, 9.7]
         (-8, 1, "better"),
         (3, 3, "not shown"),  # [-4.7, 10.7]
         (-3, 3, "not shown"),
@@ -57,7 +58,7 @@ def settings(*means):
         (30, 0, "not shown"),
     ],
 )
-def test_level_needs_both_ends_within_the_margin(mean, error, verdict):
+def test_equivalence_needs_zero_within_the_interval_and_both_ends_within_the_margin(mean, error, verdict):
     assert measured(mean, error).loss_verdict == verdict
 
 
@@ -152,6 +153,9 @@ def test_the_new_seeds_are_enough_for_the_noisier_difference():
         (WORSE, LEVEL, WORSE, "weakened baseline"),
         (WORSE, LEVEL, BETTER, "gain by scale"),
         (WORSE, LEVEL, LEVEL, "level"),
+        (measured(-7), measured(-7), measured(-7), "level"),  # better, but wholly below the margin
+        (measured(-8), measured(-8), measured(-8), "beats"),
+        (replace(BETTER, withheld="no verdict", caution="unfair"), BETTER, BETTER, "no verdict"),
         (LEVEL, WORSE, OPEN, "loses"),
         (BETTER, BETTER, Difference(pairs=0, dropped=6, caution=""), "too few pairs"),
     ],
@@ -175,7 +179,8 @@ def test_scale_is_blamed_for_a_loss_only_if_the_intervals_are_apart():
     ("means", "expected", "meaning"),
     [
         ((-30, -30, -24), Course("holds"), "gain everywhere"),  # 6 / 2 is below T_2
-        ((-30, -30, -23), Course("fades", ["2"]), "smaller gain remains"),
+        ((-30, -30, -23), Course("holds"), "gain everywhere"),  # significant, but not clear of the error of tuning
+        ((-30, -30, -22), Course("fades", ["2"]), "smaller gain remains"),
         ((-30, -40, -30), Course("grows", ["1"]), "gain everywhere"),
         ((-30, 0, -30), Course("fades", ["1"]), "gain fades away"),
         ((0, 0, -30), Course("varies", ["2"]), "gain somewhere"),

@@ -60,7 +60,7 @@ def test_a_claim_that_cannot_be_judged_has_a_reason(runs, tmp_path):
     for some, claim, why in (
         (runs, {"activation": "rbf"}, "no finished run with rbf here to compare with."),
         (runs, {"task": "sst2"}, "no finished run on any task"),
-        (runs[:10], {}, "it takes 6 to conclude"),
+        (runs[:10], {}, "too few seeds (4 in pairs, and it takes 6)"),
         (runs[6:], {}, "no finished run with gelu"),
         ([*runs, unfinished], {}, "none of its runs is finished"),
     ):
@@ -79,20 +79,20 @@ def graph_of(runs, folder, **changes):
 def test_the_report_says_whether_a_claim_was_stated_before_the_runs(runs, tmp_path):
     launcher = CopyingLauncher(runs[0].folder.parent, tmp_path)
     record, report = tmp_path / "mine" / "stated.json", tmp_path / "mine" / "report.md"
-    run_study(graph_of(runs[:1], tmp_path, claim=RAF), launcher, print)
+    run_study(graph_of(runs[:1], tmp_path, claim=RAF), launcher)
     recorded = record.read_text()
     assert f"Stated on {json.loads(recorded)['statements'][0]['time'][:10]}, before" in report.read_text("utf-8")
-    report_study(graph_of(runs[:1], tmp_path, claim=HIGHER), print)
+    report_study(graph_of(runs[:1], tmp_path, claim=HIGHER))
     assert "claim was changed after 1 of" in report.read_text("utf-8") and record.read_text() == recorded
-    run_study(graph_of(runs[:1], tmp_path, claim=HIGHER), launcher, print)
+    run_study(graph_of(runs[:1], tmp_path, claim=HIGHER), launcher)
     assert [statement["finished"] for statement in json.loads(record.read_text())["statements"]] == [0, 1]
 
 
 def test_a_claim_that_is_added_after_the_runs_is_late(runs, tmp_path):
-    run_study(graph_of(runs[:1], tmp_path), CopyingLauncher(runs[0].folder.parent, tmp_path), print)
-    report_study(graph_of(runs[:1], tmp_path, claim=RAF), print)
+    run_study(graph_of(runs[:1], tmp_path), CopyingLauncher(runs[0].folder.parent, tmp_path))
+    report_study(graph_of(runs[:1], tmp_path, claim=RAF))
     assert "No record says that the claim was stated before" in (tmp_path / "mine" / "report.md").read_text("utf-8")
-    run_study(graph_of(runs[:1], tmp_path, claim=RAF), None, print)
+    run_study(graph_of(runs[:1], tmp_path, claim=RAF), None)
     (caveat, *_) = json.loads((tmp_path / "mine" / "tables.json").read_text("utf-8"))["caveats"]
     assert caveat == "The claim was stated after 1 of the study's runs was finished."
 
@@ -139,8 +139,8 @@ def test_each_of_several_claims_has_its_own_family_date_and_verdict(tmp_path):
     losses |= {name: [mean + noise for noise in NOISE] for name, mean in (("raf", 3.9), ("relu", 4.1), ("silu", 3.9))}
     runs = fake_runs.over_seeds(source, losses, steps=20)
     raf, relu, silu = ({"text": f"{name} is better.", "activation": name} for name in ("raf", "relu", "silu"))
-    run_study(graph_of(runs, tmp_path, claims=[raf, relu]), CopyingLauncher(source, tmp_path), print)
-    report_study(graph_of(runs, tmp_path, claims=[raf, relu, silu]), print)
+    run_study(graph_of(runs, tmp_path, claims=[raf, relu]), CopyingLauncher(source, tmp_path))
+    report_study(graph_of(runs, tmp_path, claims=[raf, relu, silu]))
 
     data = json.loads((tmp_path / "mine" / "tables.json").read_text("utf-8"))
     assert [claim["verdict"] for claim in data["claims"]] == ["supported", "refuted", "supported"]

@@ -9,7 +9,8 @@ import pytest
 from scipy import stats
 
 from actbench.analysis import statistics
-from actbench.analysis.statistics import holm, minimum_detectable, paired_difference, power, seeds_needed
+from actbench.analysis.estimates import holm
+from actbench.analysis.statistics import minimum_detectable, paired_difference, power, seeds_needed
 from support.paths import ROOT
 
 

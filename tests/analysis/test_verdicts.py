@@ -33,24 +33,28 @@ def test_an_interval_excludes_zero_exactly_if_the_difference_is_significant(shif
         assert low <= difference.interval_95[0] + 1e-9 and difference.tests == len(shifts)
 
 
-def test_level_needs_the_whole_interval_within_the_margin(tmp_path):
-    by_name = {"gelu": [4.0] * 6, "silu": losses(0.004, 0.001), "mish": losses(0, 0.02), "relu": losses(0.011, 0.002)}
-    runs = fake_runs.over_seeds(tmp_path, {**by_name, "tanh": [4.0] * 6})
+def test_an_interval_that_excludes_zero_is_never_equivalent(tmp_path):
+    by_name = {"gelu": [4.0] * 6, "silu": losses(0.003, 0.001), "mish": losses(0, 0.02), "relu": losses(0.011, 0.002)}
+    runs = fake_runs.over_seeds(tmp_path, {**by_name, "elu": losses(0, 0.001), "tanh": [4.0] * 6})
 
     def verdicts(**options):
-        return {c.variant.label: c.difference.loss_verdict for c in compare(runs, "gelu", **options).pretraining[1:]}
+        found = [each.finding for each in compare(runs, "gelu", **options).pretraining[1:]]
+        return {each.question.variant: (each.verdict, each.is_below_margin) for each in found}
 
-    assert verdicts() == {"silu": "level", "tanh": "level", "mish": "not shown", "relu": "worse"}
-    assert verdicts(margin=0.002)["silu"] == "worse" and set(verdicts(margin=0.05).values()) == {"level"}
-    assert findings(compare(runs, "gelu"))["bert-nano"] == [
-        "relu is 0.011 nats worse than gelu.",
-        "silu and tanh are level with gelu: within 0.01 nats of it.",
-        "The difference of mish to gelu is inconclusive.",
-        "tanh has exactly the loss of gelu in every pair, so it computed the same. If it has a bound, that was never "
-        "reached.",
-    ]
+    assert verdicts() == {
+        "elu": ("level", False),
+        "mish": ("not shown", False),
+        "relu": ("worse", False),
+        "silu": ("worse", True),
+        "tanh": ("level", False),
+    }
+    assert verdicts(margin=0.002)["silu"] == ("worse", False) and verdicts(margin=0.05)["mish"] == ("level", False)
+    elu, mish, relu, silu, *_ = findings(compare(runs, "gelu"))["bert-nano"]
+    assert elu.startswith("elu is equivalent to gelu, within ±0.005 nats")
+    assert mish.endswith("(95% CI −0.0277 to +0.0277; 6 paired seeds). Any gain is at most 2.7% in perplexity.")
+    assert relu.startswith("relu is worse than gelu: Δ = +0.0110 nats") and "by less than the margin" in silu
     printed = command("runs", "test", "--runs", tmp_path, "--margin", 0.05, "--json").stdout
-    assert "within 0.05 nats" in json.loads(printed)["verdicts"]["bert-nano"][0]
+    assert "mish is equivalent to gelu, within ±0.05 nats" in json.loads(printed)["verdicts"]["bert-nano"][1]
     assert "not a positive number" in command("runs", "test", "--runs", tmp_path, "--margin", 0, check=2).stderr
 
 

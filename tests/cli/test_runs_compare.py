@@ -82,7 +82,7 @@ def test_runs_are_paired_by_seed_each_once_and_without_the_tuning_runs_of_a_grid
     runs = fake_runs.over_seeds(tmp_path, losses) + [pretrain(tmp_path, name, 10**6) for name in losses]
     folders = [run.folder for run in (*runs, runs[0])]
     done = command("runs", "test", *folders, "--difference", "0.02", "--power", "0.9", "--json")
-    results, differences, seeds = json.loads(done.stdout)["tables"]
+    results, differences, seeds, _ = json.loads(done.stdout)["tables"]
     assert results["notes"] == [] and "tried the points of a grid" in done.stderr
     p_value = stats.ttest_rel(losses["raf"], losses["gelu"]).pvalue
     assert differences["rows"][0]["difference"]["p_value"] == pytest.approx(p_value)
@@ -106,3 +106,35 @@ def test_an_expression_selects_what_is_tested_and_bad_options_are_refused(tmp_pa
         fake_runs.similarity(tmp_path, runs[0]).id: "analyses have no result to compare",
     }.items():
         assert message in command(*words, *options.split(), check=2).stderr
+
+
+def verdicts_of(folder, *words):
+    """What `runs test` finds, by activation and baseline."""
+    rows = json.loads(command("runs", "test", "--runs", folder, "--json", *words).stdout)["tables"][-1]["rows"]
+    return {(row["activation"], row["against"]): row["verdict"] for row in rows}
+
+
+def at_rate(folder, activation, lr, losses, first_seed=0):
+    recipe = {"optimizer": {"lr": lr}}
+    for seed, loss in enumerate(losses, start=first_seed):
+        pretrain(folder, activation, seed, loss=loss, layers=1, steps=20, recipe=recipe)
+
+
+def test_two_functions_are_compared_without_gelu(tmp_path):
+    at_rate(tmp_path, "geglu", 1e-3, [4.9 + noise for noise in fake_runs.NOISE])
+    at_rate(tmp_path, "swiglu", 1e-3, [5.0] * 6)
+    assert verdicts_of(tmp_path) == {("geglu", "swiglu"): "better"}
+
+
+@pytest.mark.slow
+def test_runs_at_tuned_learning_rates_are_compared_and_no_others_join_them(tmp_path):
+    at_rate(tmp_path, "gelu", 1e-3, [5.0] * 6)
+    at_rate(tmp_path, "raf", 2e-3, [4.9 + noise for noise in fake_runs.NOISE])
+    command("compare", "--runs", tmp_path, "-o", tmp_path / "a.svg", check=2)  # nothing says why the rates differ
+    for activation, losses in {"gelu": (5.0, 5.1), "raf": (5.0, 4.9)}.items():
+        for lr, loss in zip((1e-3, 2e-3), losses, strict=True):
+            at_rate(tmp_path, activation, lr, [loss], first_seed=10**6)
+    at_rate(tmp_path, "raf", 4e-3, [6.0] * 6)
+    assert verdicts_of(tmp_path) == verdicts_of(tmp_path, "--where", "seed<6") == {("raf", "gelu"): "better"}
+    (table,) = json.loads(command("compare", "--runs", tmp_path, "-o", tmp_path / "a.svg", "--json").stdout)["tables"]
+    assert table["rows"][0]["loss_difference"]["mean"] == pytest.approx(-0.1, abs=1e-3)

@@ -94,7 +94,7 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
         "relu (based attention)": "gelu (based attention)",
     }
     said = " ".join(caveats(runs, "gelu"))
-    assert "only softmax has dropout" in said and "the attention of gelu (based attention) is compared with" in said
+    assert "the attention of gelu (based attention) is compared with" in said
     assert two_runs.compare(runs[0], runs[1])["why"].endswith("differ in the attention alone")
     assert "the activation and the attention" in two_runs.compare(runs[0], runs[3])["why"]
 
@@ -125,7 +125,7 @@ def test_a_studys_labels_must_name_an_attention_that_it_trains(
     comparisons = [{"activation": compared, "against": "gelu"}] if compared else []
     study = study_file(comparisons=comparisons, experiments=[{"recipe": str(tiny_recipe("gpt")), "axes": axes}])
     if message is None:
-        assert len(open_study(study, tmp_path / "runs", print).nodes) == 2 * len(attentions)
+        assert len(open_study(study, tmp_path / "runs").nodes) == 2 * len(attentions)
     else:
         assert message in refusal(open_study, study, tmp_path / "runs", print)
 

@@ -180,7 +180,7 @@ def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
             subprocess.run([sys.executable, *command.split()[1:]], cwd=tmp_path, check=True)
         else:
             actbench(*cheaply(command, tmp_path), timeout=900, check=0)
-    assert "a paired t-test over 6 seeds" in actbench("verdict", "logs/gelu", "logs/raf").stdout
+    assert "6 paired seeds" in actbench("verdict", "logs/gelu", "logs/raf").stdout
     named = re.findall(r"^\| `(\S+\.\w+)` \|", (ROOT / page).read_text(), re.MULTILINE)
     assert len(named) == 4 and all((tmp_path / "runs" / "paper" / name).exists() for name in named)
 

@@ -59,6 +59,24 @@ def test_a_package_imports_only_from_those_below_it():
         assert top != "actbench" or not below or below[0] in allowed, place
 
 
+DECIDING = {
+    *("decide", "on_claim", "lies_within"),
+    *("holm", "holm_corrected", "corrected"),
+    *("t_test", "paired", "paired_difference", "mean_difference", "welch", "permutation_p"),
+}
+ASKING = {"is_significant", "is_level", "loss_verdict", "is_within_margin"}
+
+
+def test_only_the_analysis_tests_corrects_and_decides():
+    for layer, place, name in imports():
+        if layer != "analysis":
+            assert name[:2] != ["actbench", "analysis"] or name[-1] not in DECIDING, place
+    for file in (ROOT / "actbench").rglob("*.py"):
+        source = file.read_text(encoding="utf-8")
+        if "analysis" not in file.relative_to(ROOT).parts:
+            assert not re.search(rf"\.({'|'.join(ASKING)})\b|\.verdict\(Policy|\bttest_", source), file
+
+
 def run_time_nodes(node):
     """Yields all nodes, also inside functions, but for those under `if TYPE_CHECKING:`."""
     if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
@@ -149,7 +167,7 @@ def test_a_command_imports_nothing_that_it_does_not_need(tmp_path, tiny_recipe, 
 
 
 @pytest.mark.slow
-def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path, decoder):
+def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path):
     bert = fake_runs.pretrain(tmp_path / "runs")
     tuned = fake_runs.finetune(tmp_path / "runs", bert)
     measured = fake_runs.perplexity(tmp_path / "runs", bert)
@@ -160,7 +178,6 @@ def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path, decod
         f"activations formula {measured.id} -o found.py": "has trained no model",
         f"runs export {measured.id} --to-hf model": "has trained no model",
         f"pretrain --recipe nano/bert --from {tuned.id}": "is not a pre-training run",
-        f"finetune glue --from {decoder.folder}": "is not a pre-trained BERT",
         f"eval zero-shot {bert.id} --tasks piqa": "needs a decoder",
         f"generate {bert.id} word": "needs a decoder",
         f"eval perplexity {tuned.id}": "is not a pre-training run",

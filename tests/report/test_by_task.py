@@ -14,7 +14,6 @@ from scipy import stats
 from actbench.analysis.claims import Claim, Statement
 from actbench.analysis.comparisons import PlannedComparison, compare
 from actbench.analysis.suites import GLUE_TASKS, SQUAD_TASKS
-from actbench.analysis.task_means import mean_difference
 from actbench.data.tasks import glue, squad
 from actbench.report.caveats import caveats
 from actbench.report.claims import claim_text
@@ -27,6 +26,7 @@ from actbench.report.tables.scores import finetuning_table
 from actbench.study import load_study
 from support import fake_runs
 from support.faults import refusal
+from support.findings import finding_on
 from support.paths import ROOT
 from support.studies import experiment
 
@@ -215,7 +215,7 @@ def test_a_zero_shot_verdict_has_a_warning_unless_pretraining_shows(of_untrained
     assert table.name == "tasks-zero-shot" and table.rows[2].cells[-1] == verdict
     assert table.rows[1].cells[-3:] == ("34.7", "+2.0 [+0.9, +3.1]", "better")
     for text in (table.to_text(80), table.to_latex()):
-        assert ("untrained is not surely worse than" in text) == (verdict != "worse")
+        assert ("untrained is not significantly worse than" in text) == (verdict != "worse")
 
 
 def with_failures(runs, has_failed):
@@ -228,7 +228,7 @@ def test_a_failed_run_takes_its_pair_out_of_the_difference(runs):
     runs = with_failures(runs, lambda run: (run.activation, run.seed, run.task) == ("silu", 0, "rte"))
     (table,) = suite_tables(compare(runs, "gelu"))
     silu, notes = table.rows[2].values, " ".join(table.notes)
-    assert silu["difference"]["mean"] == pytest.approx(GAINS[1:].mean()) and silu["verdict"] == "too few seeds"
+    assert silu["difference"]["mean"] == pytest.approx(GAINS[1:].mean()) and silu["verdict"] == "runs failed"
     assert "Δ of silu leaves out 1 of 6 pairs" in notes and "may not equal Δ" in notes and "Δ of relu" not in notes
 
 
@@ -267,7 +267,7 @@ def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
 def test_on_a_scale_of_losses_lower_is_better():
     gelu = {"books": {(seed, 0): 3.0 for seed in range(6)}}
     silu = {"books": {(seed, 0): 3.0 - gain / 100 for seed, gain in enumerate(GAINS)}}
-    row = TaskRow("silu", silu, mean_difference(silu, gelu, ["books"]))
+    row = TaskRow("silu", silu, finding_on(silu, gelu))
     (shown,) = task_table("texts", "Losses", {"books": "books"}, [row], LOSS).rows
     assert shown.cells == ("silu", "2.980", "−0.020 [−0.031, −0.009]", "better")
 

@@ -46,7 +46,7 @@ CLAIMS = [  # each with its verdict and its difference
     ({"task": "piqa", "paper": "+3.07 points"}, "cannot be judged", GAIN),
     ({"measure": "bits_per_byte", "task": "piqa"}, "supported", -GAIN / 100),
     ({"measure": "bits_per_byte", "task": "zero-shot", "against": "gelu"}, "supported", -0.75 * GAIN / 100),
-    ({"measure": "rank_up", "direction": "higher"}, "supported", GAIN),
+    ({"measure": "rank_up", "direction": "higher"}, "cannot be judged", GAIN),
     ({"measure": "rank_down", "direction": "higher", "against": "gelu"}, "refuted", -0.75 * GAIN),
     ({"measure": "similarity", "direction": "lower"}, "cannot be judged", -GAIN / 300),
     ({"measure": "units_needed", "direction": "lower"}, "supported", -GAIN),
@@ -151,8 +151,8 @@ def test_each_measure_has_a_table(family):
         "texts": (("6.000", "8.000", "7.000"), "better"),
         "tasks-zero-shot": (("50.0", "60.0", "55.0"), "better"),
         "tasks-bits-per-byte": (("3.000", "2.000", "2.500"), "better"),
-        "rank-up": (("50.50",), "higher"),
-        "rank-down": (("40.00",), "lower"),
+        "rank-up": (("50.50",), "no verdict"),
+        "rank-down": (("40.00",), "no verdict"),
         "similarity": (("0.700",), "no verdict"),
         "units-needed": (("40.0",), "lower"),
         "largest-input": (("20.0",), "higher"),
@@ -163,7 +163,7 @@ def test_each_measure_has_a_table(family):
 
 def test_a_measure_that_fails_its_control_has_no_verdict_anywhere(family):
     low, high = stats.ttest_1samp(GAINS, 0).confidence_interval()
-    reason = f"quarter is not surely worse than the baseline: +2.02 [+{low:.2f}, +{high:.2f}] points"
+    reason = f"quarter is not significantly worse than the baseline: +2.02 [+{low:.2f}, +{high:.2f}] points"
     claim, sentences = on(family, task="piqa"), " ".join(findings(family)["whole"])
     assert reason in claim.brief and reason in claim.reasons[0] and reason in sentences
     assert "The activations differ by +2.02" in claim.brief
@@ -219,10 +219,10 @@ def test_only_a_single_tasks_score_is_held_against_the_paper(family):
         assert "paper's figure" not in on(family, paper=1.1, **keys).brief
 
 
-def test_ranks_of_other_shapes_get_a_warning(family):
+def test_ranks_get_a_verdict_only_between_matrices_of_one_shape(family):
     rank = {"measure": "rank_up", "direction": "higher"}
-    assert "Shape alone favours gelu and silu over swiglu, by 2.00" in on(family, **rank).brief
-    assert "Shape" not in on(family, **rank, against="gelu").brief
+    assert [on(family, **rank, against=rival).verdict for rival in (None, "gelu")] == ["cannot be judged", "supported"]
+    assert "shapes of their matrices" in on(family, **rank).brief
 
 
 def test_older_evaluations_have_no_bits_per_byte(tmp_path):

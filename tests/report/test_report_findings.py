@@ -41,7 +41,7 @@ def test_results_and_differences_hold_the_paired_statistics_and_name_what_is_lef
     assert "no finished run with swigl" in tables(runs, "swigl")["pretraining"].notes[0]
 
 
-def test_finetuning_counts_pretraining_seeds_and_is_corrected_with_all_comparisons(tmp_path):
+def test_finetuning_counts_pretraining_seeds_and_does_not_widen_the_interval_of_the_loss(tmp_path):
     scores = {"gelu": [(70, 72), (74, 74), (71, 71)], "raf": [(75, 77), (75, 77), (73, 75)]}
     runs = pairs(tmp_path, seeds=3)
     for parent in runs[:]:
@@ -49,7 +49,7 @@ def test_finetuning_counts_pretraining_seeds_and_is_corrected_with_all_compariso
             runs.append(fake_runs.finetune(tmp_path, parent, "sst2", seed, score=score / 100))
     loss, score = (table.rows[0].values["difference"] for name, table in tables(runs).items() if "differences" in name)
     assert score["p_value"] == pytest.approx(stats.ttest_rel((76, 76, 74), (71, 74, 71)).pvalue)
-    assert [loss["holm_p"], score["holm_p"]] == pytest.approx([2 * loss["p_value"], score["p_value"]])
+    assert [loss["holm_p"], score["holm_p"]] == pytest.approx([loss["p_value"], score["p_value"]])
 
 
 def test_stated_comparisons_count_in_the_correction_unless_a_side_is_missing_or_the_baseline(tmp_path):
@@ -70,11 +70,6 @@ def test_all_scores_stand_beside_the_headline(tmp_path):
         assert tables([run])["finetuning"].rows[0].cells[-2:] == ("70.00", others)
 
 
-def test_a_bootstrap_interval_that_disagrees_is_noted(tmp_path):
-    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 7, "raf": (5.01, 5.02, 5.015, 5.03, 5.012, 5.018, 5.12)})
-    assert "bert-nano, raf: skewed?" in tables(runs)["pretraining-differences"].notes[-1]
-
-
 def test_losses_are_set_beside_the_unigram_loss(tmp_path):
     run = fake_runs.pretrain(tmp_path, loss=4.95)
     for unigram, reached in ((6.0, "the best activation reaches 4.95"), (4.9, "no activation does better yet")):
@@ -87,14 +82,14 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
     losses = {"gelu": [5.0] * 6, "mish": 5.05 + noise, "relu": 4.87 + noise, "raf": 4.5 + noise[:5] / 100}
     runs = fake_runs.over_seeds(tmp_path, losses | {"silu": 4.8 + noise / 50, "relu2": 5.3 + noise / 50}, steps=5)
     runs += [fake_runs.finetune(tmp_path, run, task) for run in (runs[0], runs[6]) for task in ("cola", "rte")]
-    assert findings(compare(runs, "gelu"))["bert-nano"] == [
-        "silu is 0.200 nats better than gelu.",
-        "relu2 is 0.300 nats worse than gelu.",
-        "The difference of mish and relu to gelu is inconclusive.",
-        "The difference of raf to gelu has too few seeds (it takes 6 pre-training seeds to tell).",
+    assert [sentence.partition(": Δ")[0] for sentence in findings(compare(runs, "gelu"))["bert-nano"]] == [
+        "mish does not differ significantly from gelu",
+        "raf against gelu has no verdict: too few seeds (5 in pairs, and it takes 6).",
+        "relu does not differ significantly from gelu",
+        "relu2 is worse than gelu",
+        "silu is better than gelu",
         "On cola (stand-in), rte (stand-in) and stand-in tasks (mean of 2), "
-        "the difference of mish to gelu has too few seeds "
-        "(it takes 6 pre-training seeds to tell).",
+        "mish against gelu has no verdict: too few seeds (1 in pairs, and it takes 6).",
     ]
     assert findings(compare(runs[:1], "gelu")) == {"bert-nano": ["Only gelu was run: there is nothing to compare."]}
     assert findings(compare(runs[6:7], "gelu"))["bert-nano"][0].startswith("No comparison is possible for mish (no")
@@ -104,7 +99,7 @@ def test_a_variant_whose_runs_all_failed_is_named_and_no_other_takes_its_label(t
     runs = pairs(tmp_path, recipe={"optimizer": {"lr": 1e-3, "activation": {"frozen": True}}})
     family = compare([*runs, fake_runs.pretrain(tmp_path, "raf", finished=False)], "gelu")
     assert findings(family)["bert-nano"] == [
-        "raf (frozen=True) is 0.050 nats better than gelu.",
+        "raf (frozen=True) is better than gelu: Δ = −0.0498 nats (95% CI −0.0609 to −0.0387; 6 paired seeds).",
         "No run of raf has a result (failed or unfinished).",
     ]
     assert family.cohorts[0].find_variant("raf") is None
@@ -115,7 +110,7 @@ def test_a_score_that_is_not_finite_is_left_out(tmp_path):
     runs = [fake_runs.finetune(tmp_path, run) for run in pairs(tmp_path, seeds=2)]
     for run in runs[:3]:
         run.summary["headline"]["value"] = None
-    assert len(compare(runs, "gelu").all) == 1 and "same score" not in " ".join(caveats(runs[:3], "gelu"))
+    assert len(compare(runs, "gelu").all) == 1
 
 
 def test_the_runs_are_described_by_size_and_text(tmp_path):
@@ -135,14 +130,13 @@ def test_a_large_study_on_real_text_has_only_the_caveat_on_learning_rates(tmp_pa
     assert "same learning rate (0.001)" in only
 
 
-def test_a_baseline_that_no_grid_tuned_has_a_caveat(tmp_path):
+def test_a_shared_learning_rate_is_named_unless_a_grid_has_chosen_it(tmp_path):
     def text(*tuned):
         recipes = [{"optimizer": {"lr": lr}} for lr in (1e-4, 1e-2)]
         tuning_runs = [fake_runs.pretrain(tmp_path, name, 99, recipe=recipe) for name in tuned for recipe in recipes]
         return " ".join(caveats(runs, "gelu", ["optimizer.lr"], tuning_runs))
 
     runs = pairs(tmp_path, seeds=1)
-    assert "a grid tuned the other activations, but not gelu" in text("raf") and "a grid" not in text("raf", "gelu")
     assert "same learning rate" in text() and "same learning rate" not in text("raf", "gelu")
 
 
@@ -150,15 +144,14 @@ def test_each_limitation_has_its_caveat(tmp_path):
     runs = pairs(tmp_path, seeds=2)
     runs += [fake_runs.finetune(tmp_path, parent, score=0.5) for parent in runs]
     runs[0].info["environment"]["processor"] = "another"
-    runs[2].info["model"]["parameters"] *= 1.5
     text = " ".join(caveats([*runs, fake_runs.pretrain(tmp_path, "relu", finished=False)], "gelu"))
     for expected in (
         *("1 run not finished", "not the papers' results", "built-in corpus stands in", "sst2 is a stand-in"),
-        *("same score on sst2", "a subset of 300 training examples", "differ in processor", "to gelu: raf +50.0 %"),
+        *("a subset of 300 training examples", "differ in processor"),
     ):
         assert text.count(expected) == 1, expected
     real = [fake_runs.finetune(tmp_path, parent, "rte", stand_in=False) for parent in runs[:2] + runs[3:4]]
-    assert not any(word in " ".join(caveats(real, "gelu")) for word in ("same score", "stand-in"))
+    assert "stand-in" not in " ".join(caveats(real, "gelu"))
 
 
 def test_a_constant_answer_that_the_runs_recorded_has_one_caveat(tmp_path):
@@ -166,7 +159,7 @@ def test_a_constant_answer_that_the_runs_recorded_has_one_caveat(tmp_path):
     for run in runs:
         run.summary["constant_answer"] = {"dev": True}
     text = " ".join(caveats(runs, "gelu"))
-    assert "the same answer in 4 of 4 runs" in text and "same score" not in text
+    assert "the same answer in 4 of 4 runs" in text
 
 
 def test_provenance_has_each_runs_changes_to_the_baseline_its_hashes_and_its_machine(tmp_path):
@@ -192,14 +185,15 @@ def test_a_checkpoint_has_estimates_over_finetuning_seeds_and_no_test(tmp_path):
     assert [c.difference.is_significant for c in family.checkpoint_estimates.values()] == [False]
 
 
-def test_a_verdict_on_a_larger_model_comes_with_its_size(tmp_path):
+def test_a_larger_model_gets_its_size_in_the_place_of_a_verdict(tmp_path):
     runs = pairs(tmp_path, layers=1)
     for run in runs[6:]:
         run.info["model"]["parameters"] = 434_816 * 5 // 4
     family = compare(runs, "gelu")
-    note = "bert-nano has 25.0 % more parameters with raf than with gelu, so a difference may be due to size."
-    assert note in findings(family)["bert-nano"] and note in verdicts_table(family, [], 0, {}).notes
-    assert note in claim_text(Claim(text="RAF wins.", activation="raf"), family).meaning
+    reason = "the model with raf has 25.0% more parameters than the one with gelu"
+    table, claim = verdicts_table(family, [], 0, {}), claim_text(Claim(text="RAF wins.", activation="raf"), family)
+    assert (table.rows[0].values["verdict"], claim.verdict) == ("no verdict", "cannot be judged")
+    assert all(reason in str(text) for text in (findings(family), table.notes, claim.meaning))
 
 
 def test_a_caveat_names_the_functions_whose_outputs_alone_were_matched(tmp_path):

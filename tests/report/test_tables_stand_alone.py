@@ -9,7 +9,6 @@ import pytest
 
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import compare
-from actbench.analysis.statistics import t_test
 from actbench.cli.runs import list_
 from actbench.report.claims import claim_text
 from actbench.report.findings import findings
@@ -21,6 +20,7 @@ from actbench.report.tables.differences import one_pretraining_table, result_tab
 from actbench.report.tables.verdicts import verdicts_table
 from actbench.study.scheduler import _summary
 from support import fake_runs
+from support.findings import finding_of
 
 pytestmark = pytest.mark.figures
 
@@ -108,8 +108,8 @@ def test_a_figure_names_its_measure_and_a_model_of_one_step_has_no_chart(report)
 
 def test_a_column_has_one_number_of_digits_and_no_negative_zero():
     rows = [
-        TaskRow("near", {"cola": {(0, 0): -0.01}}, t_test([0.52, 0.6])),  # its interval begins at 0.05
-        TaskRow("nearer", {"cola": {(0, 0): 2.0}}, t_test([0.47, 0.55])),  # and this one at 0.002
+        TaskRow("near", {"cola": {(0, 0): -0.01}}, finding_of(0.52, 0.6)),  # its interval begins at 0.05
+        TaskRow("nearer", {"cola": {(0, 0): 2.0}}, finding_of(0.47, 0.55)),  # and this one at 0.002
     ]
     table = task_table("t", "T", {"cola": "CoLA"}, rows, SCORE)
     assert [row.cells[1] for row in table.rows] == ["0.0", "2.0"]
@@ -156,5 +156,5 @@ def test_a_report_says_what_a_decoders_tokenizer_drops(tmp_path):
     parent, runs = fake_runs.pretrain(tmp_path, layers=1, steps=20, family="gpt"), []
     for task in ("piqa", "sciq"):
         runs.append(fake_runs.zero_shot(tmp_path, parent, task, 0.5, bits_per_byte=2.0, tokenizer_drops=["case"]))
-    notes = [note for table in suite_tables(compare([parent, *runs], "gelu")) for note in table.notes]
-    assert sum("drops case, so its bits per byte are too low" in note for note in notes) == 1
+    tables = {table.name: table for table in result_tables(compare([parent, *runs], "gelu"))}
+    assert "tasks-bits-per-byte" not in tables and "drops case, so it has no bits" in str(tables["zero-shot"].notes)

@@ -12,10 +12,10 @@ from safetensors.numpy import save_file
 
 from actbench.analysis.cohorts import cohorts
 from actbench.analysis.curves import input_samples, recorded_slots
+from actbench.analysis.from_runs import observations_of
 from actbench.errors import BadInput
 from actbench.evaluation.load import load
 from actbench.evaluation.zero_shot.scoring import Scorer
-from actbench.report.caveats import caveats
 from actbench.store import Run, claim, find_run, identity_hash
 from actbench.store.atomic import replacing
 from actbench.training.results import describe_run
@@ -154,7 +154,8 @@ def test_the_old_z_loss_and_initial_weights_are_not_pooled_with_the_new(tiny_rec
         runs = [finish(plan_run(path, f"seed={seed}")) for seed in (0, 1)]
         del runs[0].info["recipe"]["start"]
         assert len(cohorts(runs)) == 1 + is_faulty
-        assert ("An earlier version trained the model of 1 run" in caveats(runs, "gelu")[0]) == is_faulty
+        defects = [each.defect for cohort in cohorts(runs) for each in observations_of(cohort, {})]
+        assert sum("an earlier version" in defect for defect in defects) == is_faulty
 
 
 USES = {

@@ -93,7 +93,7 @@ def test_the_first_screen_has_the_learned_functions_in_place_of_what_the_figure_
     write_report(tmp_path, StudyText("Title", ""), runs, "gelu")
     page = (tmp_path / "report.html").read_text()
     assert 'aria-label="Learned activations"' in page and "better than gelu" not in page
-    assert page.index("difference of relu to") < page.index("<svg")
+    assert page.index("relu against gelu has no verdict") < page.index("<svg")
     assert "better than gelu" in (tmp_path / "report.md").read_text()
 
 

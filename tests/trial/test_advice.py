@@ -11,10 +11,12 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from actbench.analysis.estimates import Estimate
 from actbench.analysis.rates import vertex_rate
-from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN, corrected, t_test
-from actbench.trial.request import LASTING_MARGIN
-from actbench.trial.results.evidence import WINS, Evidence, course, seeds_to_decide
+from actbench.analysis.statistics import Difference, corrected, t_test
+from actbench.analysis.trials import WINS, Evidence, course, seeds_to_decide
+from actbench.analysis.verdicts import ENOUGH_PAIRS, MARGIN
+from support.findings import finding_of
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +26,17 @@ ABOUT_5_PERCENT = 0.055 + 2 * math.sqrt(0.05 * 0.95 / TRIALS)  # with the simula
 
 def difference(values):
     """A test that is alone in its family, where a false verdict is likeliest."""
-    return replace(corrected([t_test(values)])[0], margin=MARGIN)
+    n, mean, sd = len(values), float(values.mean()), float(values.std(ddof=1))
+    estimate = Estimate(mean, sd / math.sqrt(n), n - 1)
+    test = {"interval": estimate.interval(), "p_value": estimate.p_value, "holm_p": estimate.p_value}
+    return Difference(mean=mean, sd=sd, pairs=n, dropped=0, caution="", margin=MARGIN, **test)
+
+
+def test_the_simulated_difference_is_the_one_that_a_trial_finds():
+    values = np.random.default_rng(0).normal(-0.002, 0.004, ENOUGH_PAIRS)
+    simulated, found = difference(values), finding_of(*values).difference
+    assert (*simulated.interval, simulated.holm_p) == pytest.approx((*found.interval, found.holm_p))
+    assert simulated.margin == found.margin
 
 
 def trial(rng, seeds, truth, sd, weakened_by=0.0, setting=""):
@@ -150,8 +162,7 @@ def usual_trial(rng, seeds, written, matched, sd):
     """
     noise = rng.normal(0, sd / math.sqrt(2), (3, seeds))
     as_written, at_scale = (
-        replace(difference((truth or 0) + own - noise[2]), margin=LASTING_MARGIN)
-        for truth, own in zip((written, matched), noise, strict=False)
+        difference((truth or 0) + own - noise[2]) for truth, own in zip((written, matched), noise, strict=False)
     )
     if matched is None:
         at_scale = as_written
@@ -179,6 +190,7 @@ def usual_advice(rng, written, matched, sd, follows_hints=True):
         (0, 0, 0, 0.03),
         (0, None, 0, ABOUT_5_PERCENT),
         (-0.02, 0, 0, ABOUT_5_PERCENT),  # its scale must not pass for shape
+        (-0.001, -0.001, 0, 0.1),  # a real gain, far below the margin
         (-0.005, -0.005, 0.85, 1),
         (-0.01, -0.01, 0.95, 1),
     ],

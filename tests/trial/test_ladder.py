@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from actbench import try_activations
+from actbench.analysis.trials import Evidence
 from actbench.config import load_recipe
 from actbench.data.corpus.source import Document
 from actbench.evaluation.load import load
@@ -20,7 +21,6 @@ from actbench.training.runtime.hardware import has_compiler
 from actbench.trial import ladder, settings, timing
 from actbench.trial.defaults import resolved
 from actbench.trial.request import Trial
-from actbench.trial.results.evidence import Evidence
 from support.commands import command
 from support.faults import refusal
 from support.paths import ROOT

@@ -10,10 +10,10 @@ import pytest
 from actbench.activations.base import UNSCALED, Scale
 from actbench.analysis.comparisons import compare
 from actbench.analysis.statistics import corrected, paired_difference
+from actbench.analysis.trials import Failures
 from actbench.trial.request import Trial
 from actbench.trial.results import figure
 from actbench.trial.results.advice import Commands, conclusion, ladder_conclusion, next_step
-from actbench.trial.results.evidence import Failures
 from actbench.trial.results.lasting import after_long_runs
 from actbench.trial.results.result import Result
 from actbench.trial.results.sentences import conclusions
@@ -24,6 +24,7 @@ from support import fake_runs
 
 NOISE = (1.0, -1.2, 0.8, -0.9, 1.1, -0.8)
 SETTINGS = ("at its best rate", "at 4 times the tokens", "at twice the width", "with Muon")
+SMALL = "(by less than the margin)"
 COMMANDS = Commands("6 SEEDS", "THOROUGH", "{} NEW SEEDS".format)
 
 
@@ -54,20 +55,21 @@ def result(tmp_path_factory):
 @pytest.mark.parametrize(
     ("written", "matched", "verdict", "advice"),
     [
-        ((0.04,), (0.004,), "level with gelu once scaled: use 0.579 f(1.72x)", "gains nothing"),
+        ((0.04,), (0.001,), "equivalent to gelu once scaled: use 0.579 f(1.72x)", "gains nothing"),
+        ((-0.004,), (-0.004,), f"better {SMALL} either way", "by less than the margin. Use it only if it is cheaper"),
         ((-0.03,), (-0.03,), "better either way", "Keep it, and see whether that holds: THOROUGH"),
         ((0.03,), (-0.03,), "better than gelu once scaled: use 0.579 f(1.72x)", "Keep it, but use 0.579 f(1.72x)"),
-        ((-0.03,), (0.0,), "better as written, level once scaled", "may be due to its scale"),
+        ((-0.03,), (0.0,), "better as written, equivalent once scaled", "may be due to its scale"),
         (
             (-0.03,),
             (-0.007, 0.01),
             "better as written, inconclusive once scaled",
             "inconclusive at GELU's scale. About 43",
         ),
-        ((-0.009,), (-0.007,), "better as written, level once scaled", "ahead of gelu at both scales"),
+        ((-0.009,), (-0.007,), f"better as written, better {SMALL} once scaled", "ahead of gelu at both scales"),
         ((0.03,), (0.03,), "worse either way", "so by its shape"),
         ((0.066,), (0.012,), "worse either way", "by its scale: use 0.579 f(1.72x). Its shape still costs 0.012"),
-        ((0.0,), (0.03,), "level as written, worse once scaled", "Change the function"),
+        ((0.0,), (0.03,), "equivalent as written, worse once scaled", "Change the function"),
         (
             (0.03,),
             (-0.007, 0.01),
@@ -101,9 +103,9 @@ def test_the_table_has_both_intervals_and_names_what_failed(result):
     assert "(5 pairs)" in text and "Failed and left out: silu-s5" in text and "silu: c = 0.579, k = 1.72" in text
 
 
-def test_a_script_learns_how_many_seeds_would_decide(result):
-    row = result(difference(-0.007, 0.01), difference(0.004)).facts()
-    assert row["verdict"] == "not shown; needs about 43 seeds, all new" and row["p"] > 0.05
+def test_a_script_reads_a_plain_verdict_and_whether_it_is_below_the_margin(result):
+    rows = [result(difference(*numbers), difference(0.004)).facts() for numbers in ((-0.007, 0.01), (-0.004,))]
+    assert [(row["verdict"], row["below_margin"]) for row in rows] == [("not shown", False), ("better", True)]
 
 
 @pytest.mark.slow
@@ -206,7 +208,7 @@ def test_a_win_in_the_decoder_of_try_leads_to_the_ladder_and_names_the_optimiser
     [
         ([-0.03], None, "better either way."),
         ([-0.03, -0.03], "holds", "actbench verdict tests the logs."),
-        ([-0.03, 0.0], "fades", "level at 4 times the tokens."),
+        ([-0.03, 0.0], "fades", "equivalent at 4 times the tokens."),
         ([-0.03, 0.03], "reverses", "so it climbs no further."),
     ],
 )
@@ -221,7 +223,7 @@ def test_a_ladder_speaks_only_of_the_rungs_that_were_trained(result, means, tren
     [
         ((-0.03,), (0.0,), "As written it is better"),
         ((0.03,), (-0.03,), "Next, use 0.579 f(1.72x) and train it"),
-        ((0.03,), (0.0,), "it is level with gelu once scaled"),
+        ((0.03,), (0.0,), "it is equivalent to gelu once scaled"),
         ((0.0, 0.02), (0.0, 0.02), "NEW SEEDS"),
     ],
 )

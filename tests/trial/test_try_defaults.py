@@ -103,14 +103,14 @@ def test_a_thorough_trial_of_an_earlier_release_keeps_the_rates_of_its_grid(aske
 
 
 @pytest.mark.slow
-def test_only_a_command_without_a_length_or_a_recipe_gets_both_lengths_and_their_margin(asked):
+def test_only_a_command_without_a_length_or_a_recipe_gets_both_lengths(asked):
     for words in ("", "--optimizer adamw", "--set seed=6", "--set name=mine"):
         trial = asked(*words.split())
         assert [recipe.total_steps for recipe in trial.recipes] == [400, 2800] and trial.margin == 0.005
         assert trial.recipes[0].name != trial.recipes[1].name
     for words in ("--recipe femto/gpt-quiet", "--optimizer muon --steps 400", "--minutes 5"):
         trial = asked(*words.split())
-        assert [recipe.total_steps for recipe in trial.recipes] == [400] and trial.margin == 0.01
+        assert [recipe.total_steps for recipe in trial.recipes] == [400] and trial.margin == 0.005
 
 
 def test_an_unfinished_trial_of_short_runs_goes_on_before_long_runs_begin(asked):
@@ -131,50 +131,44 @@ def test_steps_alone_warn_of_the_other_model_and_optimiser(asked):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("words", "name", "margin"),
+    ("words", "name"),
     [
-        ("", "2511ec25", 0.005),
-        ("--quick", "0d535e84", 0.005),
-        ("--optimizer adamw", "1c8a0fe2", 0.005),
-        ("--set seed=6", "e196de32", 0.005),
-        ("--minutes 30", "da363da6", 0.01),
-        ("--steps 900", "052fb8cc", 0.01),
-        ("--optimizer muon --steps 900", "5c6b5b76", 0.01),
-        ("--sizes 2", "4139fc75", 0.01),
-        ("--recipe femto/gpt-lasting", "1e8fc30d", 0.005),
-        ("--recipe nano/bert --seeds 8", "1f2500e9", 0.01),
-        ("--thorough", "54b9a228", 0.01),
-        ("--thorough --optimizer adamw", "d20c44ca", 0.01),
-        ("--thorough --steps 900", "52e16f0c", 0.01),
-        ("--thorough --recipe femto/gpt-lasting", "d0da14c5", 0.005),
-        ("--thorough --recipe femto/gpt-quiet", "54b9a228", 0.01),
-        ("--ladder", "488b6e36", 0.005),
-        ("--ladder --rungs 3 --optimizer adamw", "f8c10969", 0.005),
-        ("--ladder --recipe femto/gpt-quiet", "b236d9ec", 0.01),
-        ("--set model.layout=gpt2", "6b4a213e", 0.01),
+        ("", "2511ec25"),
+        ("--quick", "0d535e84"),
+        ("--optimizer adamw", "1c8a0fe2"),
+        ("--set seed=6", "e196de32"),
+        ("--minutes 30", "da363da6"),
+        ("--steps 900", "052fb8cc"),
+        ("--optimizer muon --steps 900", "5c6b5b76"),
+        ("--sizes 2", "4139fc75"),
+        ("--recipe femto/gpt-lasting", "1e8fc30d"),
+        ("--recipe nano/bert --seeds 8", "1f2500e9"),
+        ("--thorough", "54b9a228"),
+        ("--thorough --optimizer adamw", "d20c44ca"),
+        ("--thorough --steps 900", "52e16f0c"),
+        ("--thorough --recipe femto/gpt-lasting", "d0da14c5"),
+        ("--thorough --recipe femto/gpt-quiet", "54b9a228"),
+        ("--ladder", "488b6e36"),
+        ("--ladder --rungs 3 --optimizer adamw", "f8c10969"),
+        ("--ladder --recipe femto/gpt-quiet", "b236d9ec"),
+        ("--set model.layout=gpt2", "6b4a213e"),
     ],
 )
-def test_a_trial_that_0_4_0_began_goes_on_under_its_name(asked, words, name, margin):
+def test_a_trial_that_0_4_0_began_goes_on_under_its_name(asked, words, name):
     folder = Path(f"runs/try-relu2-{name}")
     folder.mkdir(parents=True)
     (folder / "study.yaml").touch()
     (folder / COMMAND_FILE).touch()
     trial = asked(*words.split())
-    assert (trial.name, trial.margin) == (folder.name, margin)
+    assert trial.name == folder.name
 
 
 @pytest.mark.slow
 def test_a_recipe_means_the_same_however_it_is_named(asked):
     shutil.copytree(FOLDER, "copies")
-    Path("mine.yaml").write_text("extends: femto/gpt-lasting\nseed: 6\n")
     for file in (FOLDER / "femto/gpt-lasting.yaml", "copies/femto/gpt-lasting.yaml"):
         for mode in ([], ["--ladder"], ["--thorough"], ["--steps", 900]):
             assert asked("--recipe", file, *mode) == asked("--recipe", "femto/gpt-lasting", *mode)
-    assert (
-        asked("--recipe", "mine.yaml").margin
-        == asked("--recipe", "femto/gpt-lasting", "--set", "name=x").margin
-        == 0.005
-    )
 
 
 def test_a_trial_that_0_4_0_began_by_a_decoders_path_keeps_its_validations(asked):

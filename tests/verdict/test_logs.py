@@ -183,7 +183,7 @@ def test_a_diverged_run_of_either_side_prevents_a_verdict(variant, text):
     Path("logs", variant, "seed3.txt").write_text(text)
     facts, row = verdict()
     assert row["verdict"] == "runs failed" and "better" not in facts["advice"][0]
-    assert f"1 of 4 runs of {variant} diverged" in facts["advice"][0]
+    assert f"{variant} diverged on 1 of 4 seeds" in facts["advice"][0]
 
 
 def write_events(name, tag, is_tensor=False):

@@ -58,7 +58,7 @@ def test_runs_that_end_at_different_steps_are_no_curve(judge):
 def test_a_failed_row_is_no_result_and_prevents_a_verdict(judge, more, failure):
     facts, row = judge("variant,seed,status,val_loss", "{variant},{seed},keep,{loss}", more, "wild,0,keep,inf")
     assert (row["values"], row["verdict"]) == (LOSSES["mine"], "runs failed")
-    assert f"1 of 4 runs of mine {failure}" in facts["advice"][0] and "wild diverged" in facts["advice"][1]
+    assert f"mine {failure} on 1 of 4 seeds" in facts["advice"][0] and "wild diverged" in facts["advice"][1]
 
 
 def test_a_row_that_is_rounded_more_than_the_others_is_named(judge):
@@ -79,7 +79,7 @@ def test_several_variants_are_corrected_by_holms_method(judge):
     more = [f"level,{seed},{level[seed]}\nlucky,{seed},{lucky[seed]}" for seed in range(3)]
     _, row = judge("variant,seed,val_loss", "{variant},{seed},{loss}", *more)
     alone = stats.ttest_rel(lucky, LOSSES["relu2"])
-    assert alone.pvalue < 0.05 and row["verdict"] == "not shown"
+    assert alone.pvalue < 0.05 and row["verdict"] == "level"
     assert row["p"] == pytest.approx(2 * alone.pvalue)  # the second smallest of three
     assert row["interval"] == pytest.approx(list(alone.confidence_interval(0.975)))
 

@@ -80,14 +80,34 @@ def test_one_log_may_hold_all_seeds():
     assert_paired(verdict("relu2", "mine")[1])
 
 
-@pytest.mark.parametrize("head", ["", "seed: 1337\n"])
-def test_runs_without_seeds_of_their_own_get_welchs_test(head):
-    write_examples(HERE, name="run{seed}.txt", head=head)
+def test_runs_without_seeds_get_welchs_test():
+    write_examples(HERE, name="run{seed}.txt")
     facts, row = verdict()
     assert (row["test"], row["verdict"]) == ("welch", "not shown") and "Welch" in facts["advice"][0]
-    assert facts["advice"][0].endswith(", at step 2,000.")
     assert row["p"] == pytest.approx(stats.ttest_ind(*LOSSES.values(), equal_var=False).pvalue)
-    assert ("the same seed" in str(facts["notes"])) == bool(head)
+
+
+def test_repetitions_of_one_seed_are_one_seed():
+    write_examples(HERE, name="run{seed}.txt", head="seed: 1337\n")
+    _, row = verdict()
+    assert (row["seeds"], row["verdict"]) == (1, "too few seeds")
+
+
+@pytest.mark.parametrize(("steps", "dt", "expected"), [(4000, 50, "no verdict"), (4000, 25, "better")])
+def test_more_steps_get_a_verdict_only_in_equal_time(steps, dt, expected):
+    write_examples(HERE)
+    for seed, loss in enumerate(LOSSES["mine"]):
+        Path(f"logs/mine/seed{seed}.txt").write_text(log(loss, dt=dt, steps=steps))
+    assert verdict()[1]["verdict"] == expected
+
+
+@pytest.mark.parametrize("column", ["parameters", "tokens"])
+def test_a_table_of_unequal_sizes_or_tokens_gets_no_verdict(column):
+    write_table(f"activation,seed,val_loss,{column}", "{variant},{seed},{loss},{variant}00000")
+    table = Path("results.csv").read_text()
+    for digits, expected in {"12": "no verdict", "10": "better"}.items():
+        Path("results.csv").write_text(table.replace(",mine0", f",{digits}0").replace(",relu20", ",100"))
+        assert verdict(*TABLE)[1]["verdict"] == expected
 
 
 @pytest.mark.parametrize(
@@ -110,7 +130,7 @@ def test_a_run_that_would_distort_the_mean_is_left_out_and_named(text, reason):
     Path("logs/mine/seed3.txt").write_text(text)
     facts, row = verdict()
     assert_paired(row)
-    assert reason in facts["failed"]["logs/mine/seed3.txt"] and "1 left out" in facts["advice"][0]
+    assert reason in facts["failed"]["logs/mine/seed3.txt"]
     assert reason in command("verdict", *FOLDERS).stdout
 
 
@@ -120,7 +140,7 @@ def test_a_run_that_would_distort_the_mean_is_left_out_and_named(text, reason):
         ("seed2.txt", log(7.5), "either may", 7.5),
         ("seed2.txt", log(3.3) + "step:2000 val_loss:3.4\n", "the last counts", 3.4),
         ("seed2-again.txt", log(3.2746), "their mean counts as one", 3.2745),
-        ("seed2.txt", "step:1900/2000 val_loss:3.3\nstopping_early: time is up\n", "unequal: 1,900 to 2,000", 3.3),
+        ("seed2.txt", "step:1900/2000 val_loss:3.3\nstopping_early: time is up\n", "the budgets are unequal", 3.3),
         ("seed2.txt", "step 0 val_loss 9.25\nstep 2000 val_loss 3.25", "at step 2,000", 3.25),
         ("seed2.txt", log(3.3, NANOGPT) + "iter 2100: loss 3.1\n", "trained on to step 2,100", 3.3),
         ("seed2.txt", log(3.2812), "has the same numbers", 3.2812),
@@ -142,7 +162,7 @@ def test_a_variant_whose_runs_all_break_off_gets_no_verdict():
     for path in Path("logs/relu2").iterdir():
         path.write_text(path.read_text().partition("step:1500")[0])
     facts, _ = verdict()
-    assert "unequal: 1,500 against 1,000" in facts["advice"][0] and "may be cut off" in str(facts["notes"])
+    assert "unequal: 1,500 steps against 1,000" in facts["advice"][0] and "may be cut off" in str(facts["notes"])
 
 
 def test_a_run_that_is_on_record_in_two_formats_counts_once():

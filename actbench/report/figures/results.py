@@ -16,8 +16,9 @@ from matplotlib.figure import Figure
 from actbench.analysis.aggregates import TaskScores, performance_profile
 from actbench.analysis.cohorts import Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison
+from actbench.analysis.findings import Finding
 from actbench.analysis.speedups import Axis, Curve, LossKind, Resource, Speedup, curves_of, logged_losses, smoothed
-from actbench.analysis.verdicts import NO_VERDICT
+from actbench.analysis.verdicts import SIGNIFICANT
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.drawing import (
     MUTED,
@@ -60,6 +61,18 @@ class Dot(NamedTuple):
     filled: bool
     text: str
 
+    @classmethod
+    def of(cls, finding: Finding, label: str, digits: int, against: str | None = None) -> "Dot":
+        """The marker of a finding that has a mean."""
+        mean = finding.difference.mean
+        assert mean is not None
+        text = significant(mean, digits, "+")
+        if against:
+            text += f" to {against}"
+        if finding.verdict in ("no verdict", "runs failed"):
+            text += ", no verdict"
+        return cls(label, mean, finding.difference.interval or (mean, mean), finding.verdict in SIGNIFICANT, text)
+
 
 def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, str], path: Path) -> None:
     """Draws a panel for each model, task and text: every activation's difference to the baseline, the best first.
@@ -101,18 +114,11 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
     """The baseline and the variants that have a difference, the best first."""
     scale, dots = scale_of(comparisons[0].cohort.task), []
     for comparison in comparisons:
-        difference, label = comparison.difference, comparison.variant.label
+        finding, label = comparison.finding, comparison.variant.label
         if comparison.is_baseline:
             dots.append(Dot(label, 0.0, (0.0, 0.0), True, "baseline"))
-        elif difference is not None and difference.mean is not None:
-            mean = difference.mean
-            text = significant(mean, scale.digits - 1, "+")
-            if comparison.against:
-                text += f" to {comparison.against}"
-            if comparison.fails_control:
-                text += f", {NO_VERDICT}"
-            filled = difference.is_significant and not comparison.fails_control
-            dots.append(Dot(label, mean, difference.interval or (mean, mean), filled, text))
+        elif finding is not None and finding.difference.mean is not None:
+            dots.append(Dot.of(finding, label, scale.digits - 1, comparison.against))
     return sorted(dots, key=lambda dot: -scale.better * dot.mean)
 
 

@@ -15,20 +15,22 @@ from dataclasses import asdict, dataclass, field, replace
 
 from actbench.analysis.aggregates import how_counted
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family, results
-from actbench.analysis.controls import ControlTest
-from actbench.analysis.quantities import BETTER
+from actbench.analysis.comparisons import ONE_CHECKPOINT, Comparison, Family, results
+from actbench.analysis.findings import Finding, Question, compare
+from actbench.analysis.observations import observed
+from actbench.analysis.quantities import BETTER, METRICS
 from actbench.analysis.statistics import Difference, spread
 from actbench.analysis.suites import GLUE, Suite, SuiteVariant, with_controls
-from actbench.analysis.task_means import Results, mean_difference, seed_means, task_means
-from actbench.analysis.verdicts import NO_VERDICT, UNTESTED, Policy, in_words
+from actbench.analysis.task_means import Results, seed_means, task_means
+from actbench.analysis.verdicts import Policy
 from actbench.messages import CONSTANT
 from actbench.report.caveats import draw_notes
-from actbench.report.findings import size_notes
+from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import Scale, difference_cell, digits_for, fixed, join, plural, value_range
-from actbench.report.quantities import WORDINGS, control_notes, shape_notes
+from actbench.report.quantities import WORDINGS, control_notes
+from actbench.report.sentences import VERDICT, sentence, verdict_facts
 from actbench.report.spelling import slug, task_title
-from actbench.report.tables.scores import constant_mark, constant_notes, lossy_tokenizer_notes, task_marks
+from actbench.report.tables.scores import constant_mark, constant_notes, task_marks
 from actbench.report.tables.table import Column, Table, number, text
 
 EXPORTED = ("mean", "interval", "interval_95", "p_value", "holm_p", "pairs", "dropped")  # of a difference
@@ -37,15 +39,21 @@ SUBSET = "*"
 
 @dataclass(frozen=True)
 class TaskRow:
-    """An activation or a control. `difference` is that of its mean to the row `against`."""
+    """An activation or a control. `finding` is on its mean, against another row's."""
 
     label: str
     results: Results
-    difference: Difference | None = None
-    against: str | None = None
+    finding: Finding | None = None
     runs: tuple[str, ...] = ()
-    withheld: str = ""  # what stands in the place of its verdict
     marks: Mapping[str, str] = field(default_factory=dict)  # by task: what follows its score
+
+    @property
+    def difference(self) -> Difference | None:
+        return self.finding.difference if self.finding else None
+
+    @property
+    def against(self) -> str | None:
+        return self.finding.question.against if self.finding else None
 
 
 def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequence[TaskRow], scale: Scale) -> Table:
@@ -62,25 +70,10 @@ def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequenc
         columns.append(number(mean.title, lambda row: mean.cell(row) + row["_mark_of_mean"]))
     if any(row.difference for row in rows):
         columns.append(number("Δ mean [95 %]" if len(tasks) > 1 else "Δ [95 %]", "_difference"))
-        columns.append(text("verdict", show=in_words))
+        columns.append(VERDICT)
     ends = [end for row in rows if row.difference for end in row.difference.interval or ()]
     digits = digits_for(ends, scale.digits - 1)  # one number of them for the whole column
-    return Table.of(name, title, columns, [_values(row, tasks, scale, digits) for row in rows])
-
-
-def verdict_on(difference: Difference, scale: Scale) -> str:
-    """A report's verdict on a difference. It covers the runs that have survived."""
-    verdict = difference.verdict(Policy(margin=difference.margin, better="higher" if scale.better > 0 else "lower"))
-    if scale.better == 0:
-        return {"better": "lower", "worse": "higher"}.get(verdict, verdict)
-    return verdict
-
-
-def withheld(comparison: Comparison) -> str:
-    """What stands in the place of the comparison's verdict; empty if it gets one."""
-    if comparison.cohort.from_checkpoint:
-        return UNTESTED
-    return NO_VERDICT if comparison.fails_control else ""
+    return Table.of(name, title, columns, [_values(row, tasks, digits) for row in rows])
 
 
 def suite_tables(family: Family) -> list[Table]:
@@ -91,7 +84,7 @@ def suite_tables(family: Family) -> list[Table]:
         tested = suite if len(suite.tasks) > 1 else first
         comparisons = [each for each in family.with_derived if each.cohort is tested]
         of_tasks = [each for each in family.with_derived if each.cohort in suite.parts.values()]
-        rows = _rows(suite, controls, comparisons)
+        rows = _rows(suite, controls, comparisons, family.margin)
         wording = WORDINGS[suite.quantity]
         where = f"{suite.model} on {suite.heading}" if suite.heading else suite.name
         table = task_table(_name(suite), f"{where}: {wording.title}", _headings(suite), rows, wording.scale)
@@ -103,8 +96,7 @@ def suite_tables(family: Family) -> list[Table]:
             *_on_missing_runs(rows),
             *_on_controls(controls),
             *(control_notes(of_tasks + comparisons) or _on_pretraining(suite, controls, rows)),
-            *shape_notes(comparisons),
-            *size_notes(comparisons),
+            *no_verdict_notes(comparisons),
             *draw_notes(suite.parts.values()),
         ]
         if family.unfinished:
@@ -123,7 +115,7 @@ def _name(suite: Suite) -> str:
     return f"tasks-{suite.task}-{first.train_size}" if isinstance(first.train_size, int) else f"tasks-{suite.task}"
 
 
-def _values(row: TaskRow, tasks: Sequence[str], scale: Scale, digits: int) -> dict[str, object]:
+def _values(row: TaskRow, tasks: Sequence[str], digits: int) -> dict[str, object]:
     means = seed_means(row.results, tasks)
     values: dict[str, object] = {
         "activation": row.label,
@@ -134,10 +126,10 @@ def _values(row: TaskRow, tasks: Sequence[str], scale: Scale, digits: int) -> di
         "_marks": row.marks,
         "_mark_of_mean": CONSTANT if means and any(map(row.marks.get, tasks)) else "",
     }
-    if row.difference is not None:
+    if row.finding is not None:
         values["difference"] = {key: getattr(row.difference, key) for key in EXPORTED}
         values["_difference"] = difference_cell(row.difference, digits)
-        values["verdict"] = row.withheld or verdict_on(row.difference, scale)
+        values |= verdict_facts(row.finding)
     return values
 
 
@@ -146,7 +138,7 @@ def _row_of(label: str, variant: SuiteVariant, suite: Suite) -> TaskRow:
     return TaskRow(label, variant.results, runs=variant.ids, marks=marks)
 
 
-def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison]) -> list[TaskRow]:
+def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison], margin: float) -> list[TaskRow]:
     """The baseline, the other activations, and then the controls."""
     usual = {comparison.variant.label: comparison for comparison in comparisons if not comparison.stated}
     baseline, rows = None, []
@@ -155,19 +147,23 @@ def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Compari
         comparison = usual.get(variant.label)
         if comparison and comparison.is_baseline:
             baseline = row
-        elif comparison and comparison.partner:
-            against = comparison.partner.label
-            row = replace(row, difference=comparison.difference, against=against, withheld=withheld(comparison))
+        elif comparison:
+            row = replace(row, finding=comparison.finding)
         rows.append(row)
     rows.sort(key=lambda row: row is not baseline)
     for control in controls:
         (variant,) = control.rows
-        row = replace(_row_of(control.model, variant, suite), withheld=UNTESTED if control.from_checkpoint else "")
+        row = _row_of(control.model, variant, suite)
         if len(suite.tasks) == 1:  # the other rows then have its headline score
             row = replace(row, results={task: results(variant.parts[task], suite.quantity) for task in suite.tasks})
         if baseline and set(suite.tasks) <= set(control.tasks):
-            difference = mean_difference(row.results, baseline.results, suite.tasks)
-            row = replace(row, difference=difference, against=baseline.label)
+            question = Question(row.label, baseline.label, obstacle=ONE_CHECKPOINT if control.from_checkpoint else None)
+            observations = []
+            for side in (row, baseline):
+                on_tasks = {task: side.results.get(task, {}) for task in suite.tasks}
+                observations += observed(side.label, on_tasks, METRICS[suite.quantity])
+            (finding,) = compare(observations, [question], Policy(margin=margin))
+            row = replace(row, finding=finding)
         rows.append(row)
     return rows
 
@@ -208,7 +204,7 @@ def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
 
 def _on_hollow_results(suite: Suite, controls: Sequence[Suite]) -> list[str]:
     if suite.quantity == "bits_per_byte":
-        return lossy_tokenizer_notes([suite])
+        return []
     return constant_notes(variant for each in (suite, *controls) for variant in each.rows)
 
 
@@ -235,13 +231,10 @@ def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], 
                 note += f" A claim stated in advance is tested alone: {join(dict.fromkeys(claimed))}."
         yield note
     for comparison in comparisons:
-        label, difference = comparison.variant.label, comparison.difference
-        if comparison.stated and difference:
-            scale = WORDINGS[comparison.cohort.quantity].scale
-            verdict = withheld(comparison) or verdict_on(difference, scale)
-            yield f"{_pair(comparison)}: {difference_cell(difference, scale.digits - 1)}, {in_words(verdict)}."
-        elif comparison.against:
-            yield f"{label} is compared with {comparison.against} instead."
+        if comparison.stated and comparison.finding and not comparison.finding.difference.withheld:
+            yield sentence(comparison.finding)
+        elif comparison.against and not comparison.stated:
+            yield f"{comparison.variant.label} is compared with {comparison.against} instead."
 
 
 def _pair(comparison: Comparison) -> str:
@@ -270,12 +263,12 @@ def _on_pretraining(suite: Suite, controls: Sequence[Suite], rows: Sequence[Task
     """Warns if a control with less pre-training is not worse than the baseline."""
     shorter = {control.model for control in controls if control.tokens < suite.tokens}
     for row in rows:
-        if row.label not in shorter or row.difference is None or row.withheld:
+        if row.label not in shorter or row.finding is None or row.finding.difference.withheld:
             continue
-        if suite.quantity in BETTER and not ControlTest(row.label, suite.quantity, row.difference).is_passed:
+        if suite.quantity in BETTER and row.finding.verdict != "worse":
             yield (
-                f"{row.label} is not surely worse than {row.against}, which is pre-trained for longer. "
-                "So these scores may not show which activation pre-trains better."
+                f"{row.label} is not significantly worse than {row.against}, which is pre-trained for longer. "
+                "So a verdict here is on these tasks, and not on pre-training."
             )
 
 

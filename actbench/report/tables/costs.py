@@ -114,10 +114,11 @@ def speedup_table(
         "tell how much shorter a training could be, or what saves time. FLOPs count matrix products alone.",
         *machine_caveats(dict.fromkeys(speedup.cohort for speedup in speedups)),
         *_left_out(runs, speedups),
+        *dict.fromkeys(f"{each.variant.label} has no ratio: {each.withheld}." for each in speedups if each.withheld),
     ]
     title = f"Crossing of curves: where each reaches {baseline}'s final loss"
     # Seconds depend on what else ran at the time, so only scripts get them.
-    shown = [speedup for speedup in speedups if speedup.spent != "seconds"]
+    shown = [speedup for speedup in speedups if speedup.spent != "seconds" and not speedup.withheld]
     if with_intervals and any(speedup.difference.pairs < len(speedup.crossings) for speedup in shown):
         notes.append(NOT_LOGGED)
     if any(speedup.at_most is not None for speedup in shown):
@@ -145,6 +146,8 @@ def _left_out(runs: Sequence[Run], speedups: Sequence[Speedup]) -> Iterator[str]
 
 
 def _ratio(speedup: Speedup) -> str:
+    if speedup.withheld:
+        return "none"
     if speedup.at_most is not None:
         return f"at most {speedup.at_most:.3f}"
     if speedup.at_least is not None:

@@ -6,8 +6,8 @@ from dataclasses import asdict
 from actbench.analysis import aggregates
 from actbench.analysis.comparisons import Comparison, Family, compare_finetuning_seeds
 from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS, Difference, Spread, minimum_detectable, seeds_needed
-from actbench.analysis.verdicts import in_words
 from actbench.messages import ON_CONSTANT
+from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import (
     SCORE,
     difference_cell,
@@ -21,9 +21,10 @@ from actbench.report.numbers import (
     significant,
     with_mark,
 )
-from actbench.report.quantities import WORDINGS, control_notes, measured, shape_notes
+from actbench.report.quantities import WORDINGS, control_notes, measured
+from actbench.report.sentences import VERDICT, verdict_facts
 from actbench.report.tables import scores as score_tables
-from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
+from actbench.report.tables.by_task import suite_tables
 from actbench.report.tables.grids import grid_table
 from actbench.report.tables.scores import (
     ACTIVATION,
@@ -116,15 +117,14 @@ def further_differences(family: Family) -> Table:
     """A row for each pair's difference in the mean loss over texts, bits per byte, and the analyses."""
     rows = []
     for comparison in family.further:
-        cohort, difference = comparison.cohort, comparison.difference
-        if difference and comparison.partner:
-            verdict = withheld(comparison) or verdict_on(difference, WORDINGS[cohort.quantity].scale)
-            pair = pair_of(comparison.variant.label, comparison.partner.label)
-            rows.append({"measure": cohort.quantity, **_difference_row(comparison), **pair, "verdict": verdict})
+        cohort, finding = comparison.cohort, comparison.finding
+        if finding:
+            pair = pair_of(finding.question.variant, finding.question.against)
+            rows.append({"measure": cohort.quantity, **_difference_row(comparison), **pair})
             rows[-1]["_of"] = measured(cohort.quantity, cohort.subject)
     names = [MODEL, text("of", "_of"), text("difference", "_pair")]
-    tests = [number("Δ [95 %]", "_change"), number("p, Holm (of)", "_holm"), text("verdict", show=in_words)]
-    notes = [HOLM, *control_notes(family.further), *shape_notes(family.further)]
+    tests = [number("Δ [95 %]", "_change"), number("p, Holm (of)", "_holm"), VERDICT]
+    notes = [HOLM, *control_notes(family.further), *no_verdict_notes(family.further)]
     title = "Further measures: paired differences"
     return Table.of("further-differences", title, names + tests, rows, notes, detail=True)
 
@@ -302,14 +302,14 @@ def _format_pairs(difference: Difference, caution: str) -> str:
 
 def _difference_row(comparison: Comparison) -> dict[str, object]:
     """The row of a comparison that has a partner."""
-    difference = comparison.difference
-    assert difference is not None
+    assert comparison.finding is not None
+    difference = comparison.finding.difference
     digits = WORDINGS[comparison.cohort.quantity].scale.digits
-    row = {**row_of(comparison), "difference": asdict(difference)}
+    row = {**row_of(comparison), "difference": asdict(difference), **verdict_facts(comparison.finding)}
     row |= pair_of(comparison.variant.label, comparison.against)
     row["_of"] = _subject(comparison) or "pre-training"
     row["_change"] = with_mark(difference_cell(difference, digits), _constant_mark(comparison))
-    row["_pairs"] = _format_pairs(difference, difference.caution)
+    row["_pairs"] = _format_pairs(difference, difference.withheld or difference.caution)
     if difference.bootstrap_interval_95 is not None:
         row["_bootstrap"] = interval(difference.bootstrap_interval_95, digits)
     if difference.holm_p is not None:
@@ -334,7 +334,7 @@ def _subject(comparison: Comparison) -> str | None:
 def _differences(
     name: str, title: str, names: Sequence[Column], rows: Iterable[Mapping[str, object]], compared: Sequence[Comparison]
 ) -> Table:
-    """A table of differences; its notes say where the bootstrap disagrees, and how many runs have no partner."""
+    """A table of differences; its notes say how many runs have no partner."""
     differences = [comparison.difference for comparison in compared if comparison.difference]
     columns = [*names, number("Δ [95 %]", "_change")]
     notes = [HOLM, D_Z]
@@ -350,26 +350,10 @@ def _differences(
     ]
     if any(map(_constant_mark, compared)):
         notes.append(ON_CONSTANT)
-    notes += filter(None, map(_skew_note, compared))
     dropped = sum(difference.dropped for difference in differences)
     if dropped:
         notes.append(f"{plural(dropped, 'run')} without a partner of the same seed left out of a difference.")
     return Table.of(name, title, columns, rows, notes, detail=True)
-
-
-def _skew_note(comparison: Comparison) -> str:
-    """Returns a note if only one of the t-interval and the bootstrap interval includes zero; otherwise ""."""
-    difference, cohort = comparison.difference, comparison.cohort
-    if difference is None or difference.interval_95 is None or difference.bootstrap_interval_95 is None:
-        return ""
-    t, studentised = difference.interval_95, difference.bootstrap_interval_95
-    if (t[0] <= 0 <= t[1]) == (studentised[0] <= 0 <= studentised[1]):
-        return ""
-    where = ", ".join(filter(None, (cohort.name, _subject(comparison), comparison.variant.label)))
-    if comparison.stated and comparison.partner:
-        where += f" against {comparison.partner.label}"
-    ends = interval(studentised, scale_of(cohort.task).digits)
-    return f"{where}: skewed? The studentised bootstrap, {ends}, disagrees on including zero."
 
 
 def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import token_speedups
-from actbench.analysis.verdicts import NO_VERDICT, in_words
+from actbench.analysis.verdicts import in_words
 from actbench.errors import BadInput
-from actbench.report.findings import size_notes
+from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import join, p_value
 from actbench.report.quantities import control_notes
 from actbench.report.short_runs import length_notes
@@ -15,11 +15,21 @@ from actbench.report.tables.scores import MODEL, PAIR, pair_of, row_of
 from actbench.report.tables.table import Table, estimate, number, text, value_at
 
 MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the findings
-GROUPS = ("better", "baseline", "level", "not shown", "worse", "too few seeds", NO_VERDICT)
+GROUPS = (
+    "better",
+    "baseline",
+    "level",
+    "not shown",
+    "worse",
+    "too few seeds",
+    "runs failed",
+    "no verdict",
+    "not tested",
+)
 EXPORTED = ("mean", "interval_95", "holm_p", "interval", "margin")  # of a difference
 NOTES = (
-    "Intervals are widened to agree with Holm's test; a claim stated in advance is tested alone. Level: the whole "
-    "interval is within the study's margin.",
+    "Intervals are widened to agree with Holm's test; a claim stated in advance is tested alone. Equivalent: the "
+    "interval includes zero, and lies within the study's margin.",
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
     "This compares losses, not time: actbench bench step measures what a step costs.",
 )
@@ -37,13 +47,13 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
             missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
     columns = [
         MODEL,
-        text("group", show=in_words),
+        text("group", lambda row: in_words(row["group"], row["below_margin"])),
         PAIR,
         estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, f"_recipe.{key}") for key in keys),
     ]
-    notes = [*length_notes(family.pretraining), *NOTES, *size_notes(family.pretraining), *missing]
+    notes = [*length_notes(family.pretraining), *NOTES, *no_verdict_notes(family.pretraining), *missing]
     notes += control_notes(family.pretraining)
     title = f"League: validation loss beside {family.baseline}"
     return Table.of("league", title, columns, rows, notes)
@@ -65,6 +75,7 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
         yield {
             **row_of(comparison),
             "group": _group(comparison),
+            "below_margin": comparison.finding is not None and comparison.finding.is_below_margin,
             "validation_loss": comparison.value.mean,
             "difference": difference and {key: getattr(difference, key) for key in EXPORTED},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
@@ -78,6 +89,4 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
 
 
 def _group(comparison: Comparison) -> str:
-    if comparison.difference is None:
-        return "baseline"
-    return NO_VERDICT if comparison.fails_control else comparison.difference.loss_verdict
+    return comparison.finding.verdict if comparison.finding else "baseline"

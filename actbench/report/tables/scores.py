@@ -7,6 +7,7 @@ from statistics import fmean
 from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.grids import tuning_mode
+from actbench.analysis.quantities import bits_per_byte, tokenizer_drops
 from actbench.analysis.statistics import Spread, spread
 from actbench.analysis.suites import TITLES, Suite, SuiteVariant
 from actbench.config.finetuning import FULL
@@ -21,6 +22,7 @@ PAIR = text("activation", "_pair")
 MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("perplexity", show=fixed(2))
 MEAN_SCORE = number("score", "score_percent", mean_and_sd(SCORE.digits))
 MARKED_SCORE = number(MEAN_SCORE.title, lambda row: with_mark(MEAN_SCORE.cell(row), row["_mark"]))
+NOTABLE_SHARE = 0.02  # of an evaluation text that the model was trained on
 ZERO_SHOT = (
     "acc: the right continuation is the likeliest, or a last word is what greedy decoding gives. acc_norm, acc_bytes: "
     "likelihoods divided by the continuation's characters or bytes. BLiMP: mean over paradigms. se: the standard error "
@@ -213,6 +215,8 @@ def transfer_table(family: Family) -> Table:
             notes.append(f"{where}: {plural(data['without_label'], 'row')} without an agreed label left out.")
         if data.get("without_answer"):
             notes.append(f"{where}: {data['without_answer']:,} questions have no answer.")
+        if data.get("trained_rows"):
+            notes.append(f"{where}: {plural(data['trained_rows'], 'row')} of these were also trained on.")
     notes += constant_notes(comparison.variant for comparison in family.transfer)
     title = "Transfer: headline score in percent without learning from the data, mean ± sd over pre-training seeds"
     columns = _score_columns(number("tested on", "examples", fixed(0)))
@@ -224,12 +228,16 @@ def evaluation_table(family: Family) -> Table:
     rows = []
     for comparison in family.evaluation:
         summaries = comparison.variant.summaries
+        row = row_of(comparison)
+        trained_share = max(summary.get("trained_share") or 0 for summary in summaries)
+        if trained_share > NOTABLE_SHARE:
+            row["_text"] = f"{row['_text']} ({trained_share:.0%} training data)"
         rows.append(
             {
-                **row_of(comparison),
+                **row,
                 "loss": asdict(comparison.value),
                 "perplexity": _mean([summary["perplexity"] for summary in summaries]),
-                "bits_per_byte": _mean([summary["bits_per_byte"] for summary in summaries]),
+                "bits_per_byte": _mean([bits_per_byte(run) for run in comparison.variant.runs.values()]),
             }
         )
     bits = number("bits per byte", "bits_per_byte", fixed(4))
@@ -240,14 +248,11 @@ def evaluation_table(family: Family) -> Table:
 
 
 def lossy_tokenizer_notes(compared: Iterable[Cohort]) -> list[str]:
-    """A note on the decoders whose bits per byte leave out a part of the text."""
+    """A note on the models whose tokenizer loses a part of the text."""
     notes = []
     for cohort in compared:
-        run = cohort.runs[0]
-        is_wordpiece = (run.recipe.model.family, run.recipe.tokenizer.kind) == ("gpt", "wordpiece")
-        unless_recorded = ["white space"] if is_wordpiece else []
-        if drops := run.summary.get("tokenizer_drops", unless_recorded):
-            notes.append(f"The tokenizer of {cohort.model} drops {join(drops)}, so its bits per byte are too low.")
+        if drops := tokenizer_drops(cohort.runs[0]):
+            notes.append(f"The tokenizer of {cohort.model} drops {join(drops)}, so it has no bits per byte.")
     return list(dict.fromkeys(notes))
 
 
@@ -271,7 +276,12 @@ def zero_shot_table(family: Family) -> Table:
         )
     error = number("se", "standard_error_percent", fixed(SCORE.digits))
     title = "Zero-shot: headline score in percent, mean ± sd over seeds; higher is better"
-    notes = [ZERO_SHOT, *constant_notes(each.variant for each in family.zero_shot), *_omissions(family, "zero-shot")]
+    notes = [
+        ZERO_SHOT,
+        *lossy_tokenizer_notes(each.cohort for each in family.zero_shot),
+        *constant_notes(each.variant for each in family.zero_shot),
+        *_omissions(family, "zero-shot"),
+    ]
     return Table.of("zero-shot", title, _score_columns(number("items", show=fixed(0)), error), rows, notes)
 
 

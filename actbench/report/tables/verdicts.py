@@ -8,14 +8,15 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.exchange import Worth
 from actbench.analysis.suites import Suite
-from actbench.analysis.verdicts import LIMIT, in_words
+from actbench.analysis.verdicts import LIMIT
 from actbench.messages import ON_CONSTANT
 from actbench.report.claims import PROVISIONAL, ClaimText
-from actbench.report.findings import same_loss_notes, size_notes
-from actbench.report.numbers import join, p_value, scale_of, with_interval
+from actbench.report.findings import no_verdict_notes, same_loss_notes
+from actbench.report.numbers import difference_cell, join, p_value, scale_of
 from actbench.report.quantities import control_notes
+from actbench.report.sentences import VERDICT, verdict_facts
 from actbench.report.short_runs import length_notes
-from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
+from actbench.report.tables.by_task import suite_tables
 from actbench.report.tables.scores import (
     ACTIVATION,
     MODEL,
@@ -35,6 +36,38 @@ CORRECTED = (
 MEANS_APART = "The means over tasks are corrected among themselves."
 
 
+def verdict_rows(family: Family) -> Table:
+    """A row for each paired difference, with its verdict."""
+    rows = []
+    by_cohort = grouped(family.all + family.means, lambda comparison: comparison.cohort)
+    for comparison in chain(*by_cohort.values()):
+        finding = family.checkpoint_estimates.get(comparison, comparison).finding
+        if finding is None or comparison.partner is None:
+            continue
+        difference, digits = finding.difference, scale_of(comparison.cohort.task).digits
+        row = {
+            "result": _result(comparison),
+            "_mark": constant_mark(comparison.variant) or constant_mark(comparison.partner),
+            "against": comparison.partner.label,
+            "pairs": difference.pairs,
+            "difference": difference_cell(difference, digits),
+            "p": difference.holm_p,
+        }
+        rows.append({**row_of(comparison), **row, **verdict_facts(finding)})
+    columns = [
+        MODEL,
+        text("result", lambda row: row["result"] + row["_mark"]),
+        ACTIVATION,
+        text("against"),
+        number("pairs"),
+        number("Δ [95 %]", "difference"),
+        number("p", show=p_value),
+        VERDICT,
+    ]
+    notes = [ON_CONSTANT] if any(row["_mark"] for row in rows) else []
+    return Table.of("verdicts", TITLE, columns, rows, notes)
+
+
 def verdicts_table(
     family: Family,
     claims: Sequence[ClaimText],
@@ -50,46 +83,13 @@ def verdicts_table(
     Only the last tables of a study say that a lead may be a head start, and they say it once. The study's `note`
     goes to the last of them, and so stays on the screen. Only the table of our own `evidence` follows that.
     """
-    diverged = [run.id for run in family.unfinished if run.diverged]
-    rows = []
-    by_cohort = grouped(family.all + family.means, lambda comparison: comparison.cohort)
-    for comparison in chain(*by_cohort.values()):
-        estimate = family.checkpoint_estimates.get(comparison)
-        difference = (estimate or comparison).difference
-        if difference is None or comparison.partner is None:
-            continue
-        scale = scale_of(comparison.cohort.task)
-        interval = difference.interval or difference.interval_95
-        row = {
-            "result": _result(comparison),
-            "_mark": constant_mark(comparison.variant) or constant_mark(comparison.partner),
-            "against": comparison.partner.label,
-            "pairs": difference.pairs,
-            "difference": with_interval(difference.mean, interval, scale.digits, "+"),
-            "p": difference.holm_p,
-            "verdict": withheld(comparison) or verdict_on(difference, scale),
-        }
-        rows.append(row_of(comparison) | row)
-    columns = [
-        MODEL,
-        text("result", lambda row: row["result"] + row["_mark"]),
-        ACTIVATION,
-        text("against"),
-        number("pairs"),
-        number("Δ [95 %]", "difference"),
-        number("p", show=p_value),
-        text("verdict", show=in_words),
-    ]
+    differences = verdict_rows(family)
     notes = length_notes(family.all, with_limit=is_last and not any(claim.has_one_length for claim in claims))
     notes = [note for note in notes if all(note not in claim.courses for claim in claims)]
     notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED)
     if any(comparison.difference for comparison in family.means):
         notes.append(MEANS_APART)
-    if diverged:
-        notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
-    if any(row["_mark"] for row in rows):
-        notes.append(ON_CONSTANT)
-    notes += [*same_loss_notes(family.all), *size_notes(family.all)]
+    notes += [*differences.notes, *same_loss_notes(family.all), *no_verdict_notes(family.all + family.means)]
     notes += control_notes(family.pretraining + family.transfer)  # the others stand beneath their own tables
     for comparison in family.pretraining:
         if accuracy := recall_accuracy(comparison.variant):
@@ -97,7 +97,7 @@ def verdicts_table(
             notes.append(f"{model} recalls {accuracy.mean:.1f} % of the held-out values.")
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
-    differences = Table.of("verdicts", TITLE, columns, rows, notes)
+    differences = replace(differences, notes=tuple(notes))
     if evidence and evidence.rows:  # what has become of an early lead then stays on the last screen, with that table
         evidence = replace(evidence, notes=(*(note for claim in claims for note in claim.courses), *evidence.notes))
         claims = [replace(claim, courses=()) for claim in claims]
@@ -121,8 +121,7 @@ def claims_table(claims: Sequence[ClaimText], *, is_last: bool = True) -> Table:
     for position, claim in enumerate(claims, start=1):
         cells = claim.row._replace(claim=f"{position}. {claim.text}") if len(claims) > 1 else claim.row
         row = {key: cell or None for key, cell in cells._asdict().items()}
-        # No column shows these two, but scripts for 0.5.0 read them from `Outcome.verdicts`.
-        rows.append(row | {"difference": row["ours"], "limit": LIMIT if cells.steps else ""})
+        rows.append(row)
         reasons = claim.reasons if claim.verdict == "cannot be judged" else ()
         limit = [LIMIT] if is_last and claim.has_one_length else []
         for note in (*claim.courses, *limit, *reasons, *claim.cautions):

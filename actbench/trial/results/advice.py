@@ -5,13 +5,12 @@ from typing import NamedTuple
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import ENOUGH_PAIRS
-from actbench.analysis.verdicts import in_words
+from actbench.analysis.trials import WINS, Trend, course, outlook, wins_everywhere
 from actbench.config.placement import placement
 from actbench.evaluation.load import recipe_of
 from actbench.nn.size import size
 from actbench.report.numbers import join, other_size, with_interval
 from actbench.training.block_notes import WITHOUT_BIASES, bias_remedy, size_remedy
-from actbench.trial.results.evidence import WINS, Trend, course, outlook, wins_everywhere
 from actbench.trial.results.result import Result
 from actbench.trial.results.table import DIGITS
 
@@ -40,7 +39,7 @@ def next_step(result: Result, baseline: str, commands: Commands) -> str:
 
 
 def _next_step(result: Result, baseline: str, commands: Commands) -> str:
-    name, written, thorough = result.label, result.written_verdict, commands.thorough
+    name, written, thorough = result.label, result.written_effect, commands.thorough
     match result.standing:
         case "failed runs":
             return _after_failures(result)
@@ -48,6 +47,8 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
             return _not_paired(result, baseline)
         case "other size":
             return _sizes_differ(result, baseline)
+        case "no verdict":
+            return _unfair(result)
         case "disguise":
             action = "Its scale works better here: keep that" if written == "better" else f"Use {baseline}"
             return f"{name} is {baseline} at another scale, so there is nothing new to test. {action}."
@@ -67,7 +68,7 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
                 f"If so small a gain matters to you, see whether it holds, with a smaller --margin: {thorough}"
             )
         case "weakened baseline":
-            how = "ahead of" if result.matched_verdict == "better" else "level with"
+            how = "ahead of" if result.matched_effect == "better" else "within the margin of"
             return (
                 f"{name} is only {how} a rescaled {baseline}, and does not beat {baseline} as it is written. "
                 f"Stay with {baseline}, or compare at each one's best rate: {thorough}"
@@ -85,17 +86,17 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
 
 def without_gain(result: Result, baseline: str) -> str:
     """The advice where no form of the activation that was trained gains more than the margin."""
-    is_rescaled = result.is_scale_tested and result.scaling and result.written_verdict != "level"
+    is_rescaled = result.is_scale_tested and result.scaling and result.written_effect != "level"
     used = result.to_written_baseline if is_rescaled else result.as_written
     may_lose = ""
     if used is not None and used.interval is not None and used.interval[1] > (used.margin or 0):
         may_lose = f", and may lose up to {used.interval[1]:.3f} nats"
     form = "" if result.is_scale_tested else "As written, "
     how = f"; if you do, {result.scaling}" if is_rescaled else ""
-    return (
-        f"{form}{result.label} gains nothing beyond the margin over {baseline}{may_lose}.{_partly_matched([result])} "
-        f"Use it only if it is cheaper or simpler{how}."
-    )
+    outcome = f"gains nothing beyond the margin over {baseline}{may_lose}"
+    if result.written_verdict == "better":
+        outcome = f"is better than {baseline}, but by less than the margin"
+    return f"{form}{result.label} {outcome}.{_partly_matched([result])} Use it only if it is cheaper or simpler{how}."
 
 
 def failed_runs(results: Sequence[Result]) -> str:
@@ -114,6 +115,10 @@ def _after_failures(result: Result) -> str:
     if all(each.diverged for each in result.failures):
         remedy = f"They trained at an optimizer.lr of {result.recipe.optimizer.lr:g}, and a lower one may be stable."
     return f"So {result.label} gets no verdict: the runs that survived may be the lucky ones. {remedy}"
+
+
+def _unfair(result: Result) -> str:
+    return f"{result.label} gets no verdict: {result.why_no_verdict}."
 
 
 def _lead_with_biases(result: Result, baseline: str) -> str:
@@ -137,8 +142,8 @@ def _gain_by_scale(result: Result, baseline: str) -> str:
     k, c = result.baseline_scale
     where = f" {result.setting}" if result.setting else ""
     return (
-        f"Once scaled, {result.label} beats {baseline} as written{where}, but is level with a rescaled {baseline}. "
-        f"So rescale {baseline} instead, as {c:.3g} f({k:.3g}x)."
+        f"Once scaled, {result.label} beats {baseline} as written{where}, but is within the margin of a rescaled "
+        f"{baseline}. So rescale {baseline} instead, as {c:.3g} f({k:.3g}x)."
     )
 
 
@@ -231,7 +236,7 @@ def _after_ladder(trend: Trend | None, results: Sequence[Result], baseline: str,
         return f"{smallest} Next, {form}train it in your own code: actbench verdict tests the logs."
     if outlook(results, trend) in ("undecided", "lead by scale", "gain by scale"):
         return f" {_what_follows(trend, results, baseline, commands)}"
-    if top.written_verdict != top.matched_verdict:
+    if top.written_effect != top.matched_effect:
         return f" On the top rung, it is {top.verdict(baseline)}."
     return ""
 
@@ -247,6 +252,8 @@ def _without_course(results: Sequence[Result], baseline: str) -> Conclusion | No
             return Conclusion(None, _not_paired(result, baseline))
     if "other size" in by_standing:
         return Conclusion(None, _sizes_differ(by_standing["other size"][0], baseline))
+    if "no verdict" in by_standing:
+        return Conclusion(None, _unfair(by_standing["no verdict"][0]))
     if "too few pairs" in by_standing:
         return Conclusion(None, f"{name}: it takes {ENOUGH_PAIRS} finished pairs in every setting to conclude.")
     if "leads with biases" in by_standing:
@@ -270,9 +277,9 @@ def _course(results: Sequence[Result], baseline: str) -> Conclusion:
 
 
 def _verdict_in_setting(result: Result, baseline: str) -> str:
-    if result.matched_verdict == "better" and result.standing not in WINS:
+    if result.matched_effect == "better" and result.standing not in WINS:
         return f"only shown to be ahead of a rescaled {baseline}"
-    return in_words(result.matched_verdict)
+    return result.matched_words
 
 
 def _settings(results: Sequence[Result]) -> str:

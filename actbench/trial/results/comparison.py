@@ -6,19 +6,19 @@ from dataclasses import replace
 from typing import Any
 
 from actbench.analysis.cohorts import Cohort, Variant
-from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, results
+from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, compare_with, results
 from actbench.analysis.estimates import pair_up
 from actbench.analysis.exchange import ShorterRuns, worth_of
 from actbench.analysis.leaks import discredited
 from actbench.analysis.speedups import token_speedups
-from actbench.analysis.statistics import Difference, corrected, t_test
+from actbench.analysis.statistics import Difference
+from actbench.analysis.trials import Failures
 from actbench.analysis.two_runs import unshared_keys
 from actbench.config import Recipe
 from actbench.store import Run
 from actbench.study.graph import Graph
 from actbench.study.node import Node
 from actbench.trial.request import Trial
-from actbench.trial.results.evidence import Failures
 from actbench.trial.results.result import Result
 from actbench.trial.scales import Scaled, label_among, placed
 from actbench.trial.settings import Setting
@@ -30,11 +30,12 @@ def trial_results(trial: Trial, graph: Graph) -> list[Result]:
     """A result for each setting and activation that has a finished run, the baseline first in each setting."""
     graph = graph.extended()
     leaking = discredited(graph.known())
-    runs = [run for run in graph.compared(graph.finished()) if run.id not in leaking]
+    failed = [run for run in graph.known() if run.status == "failed" and (run.folder / "run.json").is_file()]
+    runs = [run for run in graph.compared([*graph.finished(), *failed]) if run.id not in leaking]
     rows: list[Result] = []
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
         of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
-        if of_setting:
+        if any(run.manifest for run in of_setting):
             rows += _results(graph, setting, scaled, _family(graph, scaled, of_setting))
     return rows
 
@@ -115,15 +116,14 @@ def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[Pl
             yield PlannedComparison(activation=other.label, against=baseline.label)
 
 
-def _differences(scaled: Sequence[Scaled], family: Family, variants: _Variants, margin: float) -> Differences:
+def _differences(scaled: Sequence[Scaled], family: Family, variants: _Variants) -> Differences:
     differences: Differences = {(each.variant, each.partner): each.difference for each in family.all}
     # Where the baseline is rescaled too, the study does not compare the rescaled activations with it as it is written.
     baseline = variants.of(scaled[0].written)
-    rescaled = [variants.of(each.trained) for each in scaled[1:]]
-    tests = corrected([t_test(variants.by_seed(variant, baseline).values()) for variant in rescaled])
-    for variant, test in zip(rescaled, tests, strict=True):
-        if test.pairs and variant is not baseline:
-            differences.setdefault((variant, baseline), replace(test, margin=margin))
+    if baseline is not None:
+        rescaled = [variants.of(each.trained) for each in scaled[1:]]
+        for each in compare_with(family, list(filter(None, rescaled)), baseline):
+            differences.setdefault((each.variant, baseline), each.difference)
     return differences
 
 
@@ -137,7 +137,7 @@ def _bits_per_byte(run: Run) -> float | None:
 def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: Family) -> Iterator[Result]:
     variants = _Variants(graph, family.cohorts)
     baseline, matched_baseline = variants.of(scaled[0].written), variants.of(scaled[0].trained)
-    differences = _differences(scaled, family, variants, graph.study.margin)
+    differences = _differences(scaled, family, variants)
     losses = {comparison.variant: comparison.value for comparison in family.pretraining}
     failures = _failures(graph, setting, scaled)
     unshared = tuple(unshared_keys(family.cohorts[0].runs[0], family.cohorts[-1].runs[0], graph.study.chosen))

@@ -33,7 +33,7 @@ def plot_thorough(results: Sequence[Result], baseline: str, margin: float, path:
         difference = f"loss minus {spelled(baseline)}'s"
         all_axes[-1].set_xlabel(f"{difference}, in nats per token, with 95 % interval; left is better")
         dots = [Line2D([], [], color=colour, marker="o", label=scale) for scale, colour in COLOURS.items()]
-        figure.legend(handles=[*dots, Patch(color=LEVEL, label="level")], loc="outside upper center", ncols=3)
+        figure.legend(handles=[*dots, Patch(color=LEVEL, label="margin")], loc="outside upper center", ncols=3)
     save(figure, path)
 
 
@@ -51,12 +51,12 @@ def _draw_panel(axes: Axes, results: Sequence[Result], margin: float) -> None:
 
 
 def _written(result: Result) -> Difference | None:
-    """A difference among the survivors of failed runs is not drawn, here and in `_matched`."""
-    return None if result.failures else result.as_written
+    """An unfair difference, or one among the survivors of failed runs, is not drawn. Likewise in `_matched`."""
+    return None if result.failures or result.why_no_verdict else result.as_written
 
 
 def _matched(result: Result) -> Difference | None:
-    return None if result.rests_on_survivors else result.at_matched_scale
+    return None if result.rests_on_survivors or result.why_no_verdict else result.at_matched_scale
 
 
 def _draw_interval(axes: Axes, difference: Difference | None, y: float, colour: str) -> None:
@@ -95,7 +95,7 @@ def plot_ladder(results: Sequence[Result], baseline: str, margin: float, path: P
         dots = []
         for text, rungs in lines.items():
             dots.append(Line2D([], [], color=colour_of[text], marker="o", label=spelled(rungs[0].label)))
-        figure.legend(handles=[*dots, Patch(color=LEVEL, label="level")], loc="outside upper center", ncols=4)
+        figure.legend(handles=[*dots, Patch(color=LEVEL, label="margin")], loc="outside upper center", ncols=4)
     save(figure, path)
 
 

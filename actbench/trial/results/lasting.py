@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from actbench.analysis.statistics import Difference
+from actbench.analysis.trials import WINS, lies_below
 from actbench.report.numbers import difference_cell
 from actbench.trial.results.advice import Commands, failed_runs, next_step, without_gain
-from actbench.trial.results.evidence import WINS, lies_below
 from actbench.trial.results.result import Result
 
 

@@ -7,12 +7,12 @@ from actbench.activations.base import UNSCALED, Scale
 from actbench.analysis.cohorts import Variant
 from actbench.analysis.exchange import Worth
 from actbench.analysis.statistics import Interval, Spread
+from actbench.analysis.trials import VERDICTS, Evidence
 from actbench.analysis.verdicts import in_words
 from actbench.config import Recipe
 from actbench.report.numbers import other_size
 from actbench.report.short_runs import is_short
 from actbench.report.tables.worth import WorthFacts, worth_facts
-from actbench.trial.results.evidence import VERDICTS, Evidence, seeds_to_decide
 
 
 class MatchedFacts(TypedDict):
@@ -52,6 +52,8 @@ class ResultFacts(DifferenceFacts):
     optimizer: str
     lr: float
     verdict: str
+    below_margin: bool
+    reason: str
     p: float | None
     matched: MatchedFacts
     worth: WorthFacts | None
@@ -114,35 +116,45 @@ class Result(Evidence):
         factor = "" if c == 1 else f"{c:g} "
         return f"use {factor}f({k:g}x)"
 
+    @property
+    def written_words(self) -> str:
+        """`written_verdict` as people read it."""
+        return in_words(self.written_verdict, self.written_effect == "level")
+
+    @property
+    def matched_words(self) -> str:
+        """`matched_verdict` as people read it."""
+        return in_words(self.matched_verdict, self.matched_effect == "level")
+
     def verdict(self, baseline: str) -> str:
         """Both verdicts in a few words, with the scale to use where that helps."""
-        written, matched = in_words(self.written_verdict), in_words(self.matched_verdict)
+        written, matched = self.written_words, self.matched_words
         advice = f": {self.scaling}" if self.scaling else ""
         if self.standing == "failed runs":
             return f"none: {written}"
         if self.standing == "leads with biases":
             return "better, but only it has biases"
         if self.standing == "other size":
-            return f"{written} as written, with {other_size(self.parameters_ratio)}"
+            return f"none: {other_size(self.parameters_ratio)}"
         if self.is_baseline_in_disguise:
             return f"{baseline} at another scale{advice}"
-        if self.is_unchanged_by_matching:
+        if self.is_unchanged_by_matching or self.standing == "no verdict":
             return written
         if not self.is_scale_tested:
             return f"{written} as written"
         if written == matched:
-            return f"{written} either way" if written in ("better", "level", "worse") else written
+            return f"{written} either way" if self.written_verdict in ("better", "level", "worse") else written
         if self.standing == "beats once scaled":
             return f"better than {baseline} once scaled{advice}"
-        if self.standing == "level":
-            return f"level with {baseline} once scaled{advice}"
+        if self.standing == "level" and self.matched_verdict == "level":
+            return f"equivalent to {baseline} once scaled{advice}"
         scaled = "scaled" if self.baseline_scale == UNSCALED else "both are scaled"
-        return f"{written} as written, {matched} once {scaled}"
+        remedy = advice if self.standing == "level" else ""
+        return f"{written} as written, {matched} once {scaled}{remedy}"
 
     def facts(self) -> ResultFacts:
         """Returns the row as JSON data."""
         first, difference = self.variant.first, self.as_written
-        seeds = None if self.failures else seeds_to_decide(difference)
         return {
             "model": self.model,
             "activation": self.label,
@@ -157,7 +169,9 @@ class Result(Evidence):
             "optimizer": self.recipe.optimizer.kind,
             "lr": self.recipe.optimizer.lr,
             **self._difference_facts(),
-            "verdict": f"not shown; needs about {seeds} seeds, all new" if seeds else self.written_verdict,
+            "verdict": self.written_verdict,
+            "below_margin": self.written_verdict != self.written_effect,
+            "reason": difference.caution if difference else "",
             "p": difference.holm_p if difference else None,
             "matched": self._matched_facts(),
             "worth": worth_facts(self.worth) if self.worth else None,

@@ -17,6 +17,7 @@ from actbench.activations.registry import get
 from actbench.activations.swapping.scratch import training_lines
 from actbench.activations.swapping.slots import PROBE_WIDTH
 from actbench.analysis.cohorts import grouped
+from actbench.analysis.trials import RUNS_FAILED, WINS
 from actbench.analysis.verdicts import LIMIT
 from actbench.config import ActivationSpec
 from actbench.errors import plain
@@ -27,7 +28,6 @@ from actbench.study.run import Outcome
 from actbench.trial.modes import ONE_LENGTH, THOROUGH
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import Conclusion
-from actbench.trial.results.evidence import RUNS_FAILED, WINS
 from actbench.trial.results.result import Result, ResultFacts
 from actbench.trial.results.sentences import conclusions, worth_sentences
 from actbench.trial.results.units import Units, measure_units, units_lines
@@ -181,6 +181,7 @@ class TrialSummary:
             if row["model"] in at_first_look and row["verdict"] != "baseline":
                 row["verdict"] = RUNS_FAILED if row["verdict"] == RUNS_FAILED else "not shown"
                 row["matched"]["verdict"] = "not shown"
+                row["below_margin"] = False
         return rows
 
     @property

@@ -109,7 +109,7 @@ def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
         "interval that is widened to agree with Holm's test of all rows. Below 0 is better."
         + (f" Word frequencies alone give a loss of {unigram:.2f}." if unigram else ""),
         f"At GELU's scale: f became c f(kx), as nonlinear and as large as GELU at the start{_constants(results)}.",
-        f"Level: the interval is within ±{margin:g}. Inconclusive: it includes 0, and is too wide for that.",
+        f"Equivalent: the interval includes 0, and lies within the margin of ±{margin:g}. Inconclusive: it is wider.",
         "This compares losses at equal tokens: actbench bench step measures what a step costs.",
     ]
     caveats = {result.label: result.caveat for result in results if result.caveat}

@@ -1,0 +1,92 @@
+"""Turns actbench's own runs into observations. The runs of a cohort have one recipe, so most is equal by design."""
+
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from actbench.analysis.cohorts import Cohort, Variant, seed_key
+from actbench.analysis.labels import activation_label
+from actbench.analysis.observations import Observation
+from actbench.analysis.quantities import MATRICES, METRICS, Quantity, rank_by_shape, values_of
+from actbench.analysis.suites import SuiteVariant
+from actbench.store import Run
+from actbench.training.compat import corrected_faults
+
+Failures = Mapping[str, Collection[Run]]  # by the id of a finished training: the failed ones of its variant
+Tuned = Collection[tuple[str, str]]  # the recipes and activations whose learning rate a grid has chosen
+
+
+def failures_in(cohorts: Iterable[Cohort]) -> Failures:
+    """For each finished run of these cohorts, the runs of its variant that have failed."""
+    return {run_id: variant.failed for cohort in cohorts for variant in cohort.variants for run_id in variant.ids}
+
+
+def tuned_by(tuning_runs: Iterable[Run]) -> Tuned:
+    """The recipes and activations for which these runs have tried more than one learning rate."""
+    rates: dict[tuple[str, str], set[float]] = {}
+    for run in tuning_runs:
+        rates.setdefault(_tuning_key(run), set()).add(run.recipe.optimizer.lr)
+    return {key for key, tried in rates.items() if len(tried) > 1}
+
+
+def observations_of(cohort: Cohort, failures: Failures, tuned: Tuned = ()) -> Iterator[Observation]:
+    """An observation for each run of the cohort, and for each seed that a failed training has cost a variant."""
+    for variant in cohort.variants:
+        blank = Observation(setup=cohort, variant=variant.label, seed=None, metric=METRICS[cohort.quantity])
+        parts = variant.parts if isinstance(variant, SuiteVariant) else {"": variant}
+        for task, part in parts.items():
+            for seeds, run in part.runs.items():
+                yield replace(
+                    blank,
+                    seed=seeds[0],
+                    repeat=seeds[1],
+                    task=task,
+                    value=_value(variant, task, run, cohort.quantity),
+                    parameters=run.info["model"]["parameters"],
+                    conditions=_conditions(run, cohort.quantity, tuned),
+                    defect=_defect(run, variant.label, cohort.quantity),
+                )
+            for run in _failed(part, failures):
+                has_crashed = run.status == "failed" and not run.diverged
+                yield replace(blank, seed=run.seed, status="crashed" if has_crashed else "diverged")
+
+
+def _value(variant: Variant, task: str, run: Run, quantity: Quantity) -> float:
+    if isinstance(variant, SuiteVariant):
+        return variant.results[task][seed_key(run)]
+    return values_of(run)[quantity]
+
+
+def _failed(variant: Variant, failures: Failures) -> list[Run]:
+    """If a pre-training has diverged, the fine-tunings and evaluations of the other seeds are survivors too."""
+    failed = {}
+    for run in variant.runs.values():
+        for ancestor in (run.id, run.info.get("parent", ""), run.pretraining.id):
+            failed |= {each.id: each for each in failures.get(ancestor, ())}
+    return list(failed.values())
+
+
+def _defect(run: Run, label: str, quantity: Quantity) -> str:
+    if quantity == "score" and run.answers_constantly:
+        return f"on {run.task}, a run of {label} predicts the same answer for every example"
+    if faults := corrected_faults(run):
+        return f"an earlier version of actbench trained {label} with {faults[0]}, so it must be trained again"
+    return ""
+
+
+def _conditions(run: Run, quantity: Quantity, tuned: Tuned) -> dict[str, Hashable]:
+    """What a cohort's runs may differ in, although it can explain a difference."""
+    model, pretraining = run.recipe.model, run.pretraining
+    conditions: dict[str, Hashable] = {"whether their learning rate was tuned": _tuning_key(run) in tuned}
+    if model.dropout and model.has_feed_forward:
+        conditions["dropout on the attention weights, which only softmax has"] = model.attention == "softmax"
+    if quantity in MATRICES:
+        conditions["the shapes of their matrices, on which the rank depends"] = rank_by_shape(run, quantity)
+    if run.recipe.budget.minutes:
+        environment, hardware = pretraining.info["environment"], pretraining.info["hardware"]
+        machine = environment.get("processor"), environment.get("gpu"), hardware.get("threads"), hardware.get("devices")
+        conditions["their hardware, so that equal minutes are no equal budget"] = machine
+    return conditions
+
+
+def _tuning_key(run: Run) -> tuple[str, str]:
+    return run.recipe.name, activation_label(run.recipe.model)

@@ -1,0 +1,149 @@
+"""What the analysis knows of a run, whichever trainer made it, and what keeps two variants from getting a verdict."""
+
+import math
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from statistics import fmean
+from typing import Any, Literal, NamedTuple
+
+from actbench.analysis.task_means import Results
+from actbench.analysis.verdicts import Direction, Withheld
+
+SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
+LENGTH_TOLERANCE = 0.002  # of tokens, steps or epochs: 1 % more training can gain as much as a good activation
+TIME_TOLERANCE = 0.02  # a time budget ends after a whole step
+
+Status = Literal["finished", "diverged", "crashed"]
+
+
+class Metric(NamedTuple):
+    """What is measured. `better` is None if neither direction is. Only a loss in nats has a margin."""
+
+    name: str
+    better: Direction | None
+    unit: str = ""
+
+
+LOSS = Metric("loss", "lower", "nats")
+
+
+class Budget(NamedTuple):
+    """How long a run trained, as far as that is known. The more exact measures of length come first."""
+
+    tokens: float | None = None
+    steps: float | None = None
+    epochs: float | None = None
+    validations: float | None = None
+    seconds: float | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Observation:
+    """One run's value of one metric. Only observations with the same `setup` are compared.
+
+    Two observations are a pair if they share `seed`, `repeat` and `task`. The seed is the independent unit: its
+    repeats, such as the fine-tunings of one model, are averaged, and then its tasks.
+    """
+
+    setup: Hashable
+    variant: str
+    seed: Any
+    metric: Metric
+    value: float = math.nan
+    status: Status = "finished"
+    repeat: int = 0
+    task: str = ""
+    budget: Budget = field(default_factory=Budget)
+    parameters: int | None = None
+    conditions: Mapping[str, Hashable] = field(
+        default_factory=dict
+    )  # must be equal in all runs; named as in a sentence
+    defect: str = ""  # why its value says nothing about the variant
+
+
+class Obstacle(NamedTuple):
+    """What stands in the place of a verdict, and why."""
+
+    verdict: Withheld
+    reason: str
+
+
+def observed(variant: str, results: Results, metric: Metric = LOSS, setup: Hashable = None) -> list[Observation]:
+    """The observations of a variant whose runs have all finished, and of which only the values are known."""
+    observations = []
+    for task, values in results.items():
+        for (seed, repeat), value in values.items():
+            observations.append(
+                Observation(
+                    setup=setup, variant=variant, seed=seed, repeat=repeat, task=task, metric=metric, value=value
+                )
+            )
+    return observations
+
+
+def sizes_differ(parameters_ratio: float | None) -> bool:
+    """Whether two models differ so much in size that their results may differ for that reason."""
+    return parameters_ratio is not None and abs(parameters_ratio - 1) > SIZE_TOLERANCE
+
+
+def survivors(*sides: Sequence[Observation]) -> Obstacle | None:
+    """Rules out a verdict if a run of either side has failed: the others are no random sample."""
+    clauses = []
+    for side in sides:
+        n_seeds = len({each.seed for each in side})
+        for status in ("diverged", "crashed"):
+            if failed := {each.seed for each in side if each.status == status}:
+                clauses.append(f"{side[0].variant} {status} on {len(failed)} of {n_seeds} seeds")
+    if not clauses:
+        return None
+    return Obstacle("runs failed", f"{' and '.join(clauses)}, and the surviving runs may be the lucky ones")
+
+
+def unfairness(treatment: Sequence[Observation], baseline: Sequence[Observation]) -> Obstacle | None:
+    """Rules out a verdict if anything but the variant can explain a difference between these finished runs."""
+    if not treatment or not baseline:
+        return None
+    reasons = [
+        *(each.defect for each in (*treatment, *baseline) if each.defect),
+        *_unequal_sizes(treatment, baseline),
+        *_unequal_budgets(treatment, baseline),
+        *_unequal_conditions([*treatment, *baseline]),
+    ]
+    return Obstacle("no verdict", reasons[0]) if reasons else None
+
+
+def _unequal_sizes(treatment: Sequence[Observation], baseline: Sequence[Observation]) -> Iterator[str]:
+    size, baseline_size = (_mean([each.parameters for each in side]) for side in (treatment, baseline))
+    if size and baseline_size and sizes_differ(size / baseline_size):
+        excess = size / baseline_size - 1
+        amount = f"{abs(excess):.1%} {'more' if excess > 0 else 'fewer'} parameters"
+        yield f"the model with {treatment[0].variant} has {amount} than the one with {baseline[0].variant}"
+
+
+def _unequal_budgets(treatment: Sequence[Observation], baseline: Sequence[Observation]) -> Iterator[str]:
+    """A budget is fair if it is equal in the most exact measure of length that both sides have, or else in time."""
+    known = {}
+    for unit in Budget._fields:
+        spent, baseline_spent = (_mean([getattr(each.budget, unit) for each in side]) for side in (treatment, baseline))
+        if spent and baseline_spent:
+            known[unit] = spent, baseline_spent
+    seconds = known.pop("seconds", None)
+    if not known or (seconds and math.isclose(*seconds, rel_tol=TIME_TOLERANCE)):
+        return
+    unit, (spent, baseline_spent) = next(iter(known.items()))
+    off_by_one = 1 if unit == "steps" else 0  # some trainers count from zero
+    if not math.isclose(spent, baseline_spent, rel_tol=LENGTH_TOLERANCE, abs_tol=off_by_one):
+        lengths = f"{round(spent, 1):,.12g} {unit} against {round(baseline_spent, 1):,.12g}"
+        yield f"the budgets are unequal: {lengths}. A verdict needs equal {unit} or equal training time"
+
+
+def _unequal_conditions(observations: Sequence[Observation]) -> Iterator[str]:
+    for name in dict.fromkeys(name for each in observations for name in each.conditions):
+        if len({each.conditions.get(name) for each in observations}) > 1:
+            yield f"the runs also differ in {name}"
+
+
+def _mean(values: Sequence[float | None]) -> float | None:
+    """None unless every run has a value."""
+    known = [value for value in values if value is not None]
+    return fmean(known) if len(known) == len(values) else None
