@@ -4,7 +4,7 @@ from typing import Any
 
 from actbench.activations import code_hash
 from actbench.activations.custom.check import check_for_comparison
-from actbench.analysis.comparisons import sizes_differ
+from actbench.analysis.observations import sizes_differ
 from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import placement, short_name
