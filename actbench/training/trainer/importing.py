@@ -31,6 +31,7 @@ from actbench.store.atomic import replacing, sha256, write_json, write_text
 from actbench.store.rows import ValidationRow
 from actbench.store.schema import Summary, data_record
 from actbench.training.activation_record import coefficients, write_activations
+from actbench.training.causality import sees_later_tokens
 from actbench.training.identity import code_hashes, run_name
 from actbench.training.plan import Plan, RunFacts, model_size, write_description
 from actbench.training.pretrain import capped_perplexity
@@ -93,6 +94,10 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
     except RuntimeError as error:
         raise BadInput(Problem(f"the weights are not those of its recipe's model: {error}", str(file))) from None
     planned = _open_text(saved, file)
+    if planned and code and isinstance(model, Gpt):  # its fit may never have validated
+        tokens = next(planned.validation_batches())["tokens"][0]
+        if sees_later_tokens(model, tokens, saved.vocab_size):
+            raise BadInput(Problem("its activation lets the model see later tokens", str(file), hint="use only dim=-1"))
     if planned and saved.validation is None:
         _validate(saved, model, planned)
     summary = _summary(saved, planned)

@@ -14,6 +14,8 @@ from actbench.config import Recipe
 from actbench.config.reading.resolve import read_recorded
 from actbench.data.tokens.batches import Batch, TrainingStream
 from actbench.errors import Diverged
+from actbench.nn.bert import Bert
+from actbench.nn.gpt import Gpt
 from actbench.nn.matmul import fastest_fp32_matmul
 from actbench.nn.moe.router import ROUTER_LOSSES
 from actbench.store.schema import data_record
@@ -223,7 +225,10 @@ class TrainingModule(RecipeModule):
 
     def _fastest_matmul(self) -> AbstractContextManager[None]:
         """The commands' kernels. Each hook sets them anew, since no hook could restore them after an exception."""
-        return fastest_fp32_matmul() if self.device.type == "cpu" else nullcontext()
+        # A user's model may call torch's fused attention, which this setting slows down.
+        if self.device.type == "cpu" and isinstance(self.model, Bert | Gpt):
+            return fastest_fp32_matmul()
+        return nullcontext()
 
     def _note_change(self, what: str, step: int) -> None:
         checks.warn(self.trainer, f"changed since the checkpoint, and followed from step {step + 1} on: {what}")

@@ -266,8 +266,11 @@ def test_a_checkpoint_of_further_training_loads_without_its_parent(file):
 @pytest.mark.slow
 def test_an_activation_that_begins_to_see_later_tokens_ends_the_fit(file):
     Path("late.py").write_text(OPENS_LATE)
+    recipe = load_recipe(file, ["model.activation=late.py:OpensLate"])
     with pytest.raises(Leaked, match="at step 3"):
-        fit(load_recipe(file, ["model.activation=late.py:OpensLate"]))
+        fit(recipe)
+    fitted(PretrainingModule(recipe), limit_val_batches=0)
+    assert "see later tokens" in command("runs", "import", "model.ckpt", "--trust-code", check=2).stderr
 
 
 def test_a_method_that_would_never_compute_the_loss_is_refused(file):
