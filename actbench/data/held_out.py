@@ -19,6 +19,7 @@ import numpy as np
 NGRAM = 128  # bytes without white space: about 28 words, which two texts do not share by chance. A power of two
 TOLERATED_SHARE = 0.02  # of a held-out text. Unrelated documents share some quotations and stock phrases
 BOILERPLATE = 10  # an n-gram that a corpus has more often is typical of it, as a licence or a footer is
+MAX_BOILERPLATE = 0.5  # of a held-out text. With more, the corpus is one text many times over
 
 _WORD = 8  # bytes that are hashed as one number
 _HASHED_AT_ONCE = 1 << 15  # bytes, whose hashes fit into the processor's cache
@@ -100,11 +101,14 @@ class HeldOutText:
             _, ngrams = self._matches(chunk)
             np.add.at(counts, ngrams, 1)
         self._is_found = counts > 0
-        if ignore_boilerplate:
+        if ignore_boilerplate and self._share_of(counts > BOILERPLATE) <= MAX_BOILERPLATE:
             self._is_found &= counts <= BOILERPLATE
-        of_ngrams = self._is_found[self._in_order].sum() / max(1, len(self._in_order))
         of_short = sum(self._short_bytes[key] for key in self._found_short) / max(1, self._n_bytes)
-        return float(max(of_ngrams, of_short))
+        return max(self._share_of(self._is_found), of_short)
+
+    def _share_of(self, is_chosen: np.ndarray) -> float:
+        """Returns the share of the held-out text that some of its distinct n-grams make up."""
+        return float(is_chosen[self._in_order].sum() / max(1, len(self._in_order)))
 
     @property
     def n_copied_documents(self) -> int:

@@ -20,7 +20,7 @@ from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer import end_marks, load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
-from actbench.evaluation.training_data import lineage, tokens_of, trained_share
+from actbench.evaluation.training_data import tokens_of, trained_share, trainings
 from actbench.messages import log, muted
 from actbench.store import Run, identity_hash
 from actbench.store.run import HELD_OUT
@@ -110,7 +110,7 @@ class Text:
         For a model that was trained further, it is the largest share of any of its trainings.
         """
         shares = []
-        for run in lineage(self.parent):
+        for run in trainings(self.parent):
             share = trained_share(run, lambda: self._tokens.ids, self.identity["text"], is_held_out=not self.files)
             if share is not None:
                 shares.append(share)

@@ -1,8 +1,7 @@
 """Finds the tokens that a finished run was trained on, and how much of a text is among them."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from pathlib import Path
 from typing import Any, cast
 
 from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus
@@ -17,15 +16,12 @@ from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER
 from actbench.messages import muted
 from actbench.store import Run
+from actbench.store.lineage import lineage
 
 
-def lineage(run: Run) -> Iterator[Run]:
-    """Yields the run and those that it was trained further from, as far as they exist and their corpus is known."""
-    while run.manifest and not run.imported:
-        yield run
-        if run.recipe.start is None:
-            return
-        run = Run(Path(run.recipe.start.run))
+def trainings(run: Run) -> list[Run]:
+    """Returns the run and those that it was trained further from, without a published model, whose data is unknown."""
+    return [ancestor for ancestor in lineage(run) if not ancestor.imported]
 
 
 def tokens_hash(run: Run) -> str:
@@ -38,12 +34,13 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
 
     Raises BadInput if its corpus is gone or has changed, or is on the hub and `download` is false.
     """
-    *_, first = (ancestor for ancestor in lineage(run) if tokens_hash(ancestor) == tokens_hash(run))
     recorded: Mapping[str, Any] = run.info["data"]
     if data := cached_tokens(tokens_hash(run)):
         of_run = {key: recorded[key] for key in ("corpus", "parts") if key in recorded}
         return replace(data, facts=cast(TokenFacts, {**data.facts, **of_run}))
 
+    # A run may have taken over the tokens of one that it started from, and only that one's recipe gives them again.
+    *_, first = (ancestor for ancestor in trainings(run) if tokens_hash(ancestor) == tokens_hash(run))
     recipe = first.recipe
     if not download and any(isinstance(part, HubCorpus) for part in getattr(recipe.corpus, "parts", [recipe.corpus])):
         raise BadInput(Problem(f"the corpus of {run.id} is not in the cache"))

@@ -1,6 +1,6 @@
-"""The runs that a model was trained further from. Reports read them too, so this file must not import torch."""
+"""What a model has from the runs that it was trained further from. Reports ask too, so this must not import torch."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -8,29 +8,7 @@ from typing import Any
 from actbench.config import Recipe
 from actbench.errors import BadInput
 from actbench.store import Run
-from actbench.store.archive import WEIGHTS
-
-
-def lineage(run: Run) -> Iterator[Run]:
-    """Yields a pre-trained run, the run that it started from, and so on, as far as they still exist."""
-    seen = set()
-    current: Run | None = run
-    while current is not None and current.id not in seen:
-        seen.add(current.id)
-        yield current
-        current = _parent(current.recipe, current.folder.parent)
-
-
-def _parent(recipe: Recipe, runs: Path) -> Run | None:
-    start = recipe.start
-    if start is None:
-        return None
-    for folder in (runs / Path(start.run).name, Path(start.run)):  # the runs may have been moved
-        with suppress(BadInput, OSError):  # a damaged or unreadable parent counts as missing
-            parent = Run(folder)
-            if parent.file_hashes.get(WEIGHTS) == start.weights and parent.recipe:
-                return parent
-    return None
+from actbench.store.lineage import lineage, parent_of
 
 
 def origin_of(run: Run) -> dict[str, Any]:
@@ -48,7 +26,7 @@ def sequences_read(recipe: Recipe, data: Mapping[str, Any], runs: Path) -> int:
 
     `data` are the facts of the recipe's tokens. An order follows from the seed and the number of sequences alone.
     """
-    parent = _parent(recipe, runs)
+    parent = parent_of(recipe, runs)
     if parent is None:
         return 0
     furthest = 0

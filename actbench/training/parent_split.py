@@ -9,29 +9,29 @@ from actbench.data.corpus.split_names import validation_files
 from actbench.data.held_out import TOLERATED_SHARE
 from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe, source_facts
 from actbench.errors import BadInput, Problem
-from actbench.evaluation.training_data import lineage, tokens_hash, tokens_of, trained_share
+from actbench.evaluation.training_data import tokens_hash, tokens_of, trained_share, trainings
 from actbench.messages import NOTICE, log
 from actbench.store import Run
+from actbench.store.lineage import parent_of
 
 
-def prepare_with_parent(recipe: Recipe) -> tuple[Recipe, TokenData, dict[str, ValidationSet]]:
+def prepare_with_parent(recipe: Recipe, runs: Path) -> tuple[Recipe, TokenData, dict[str, ValidationSet]]:
     """As `prepare_recipe`, but a corpus that the run to start from has read keeps that run's split.
 
     Also returns the recipe with that split. Raises BadInput for validation text that the model was trained on.
     """
-    if recipe.start is None:
+    parent = parent_of(recipe, runs)
+    if parent is None:
         return recipe, *prepare_recipe(recipe)
-    ancestors = list(lineage(Run(Path(recipe.start.run))))
+    ancestors = trainings(parent)
     sources = source_facts(recipe.corpus)
     relatives = [run for run in ancestors if _texts_of(run) & _training_texts(sources)]
     if relatives and not all(map(_held_out_files, sources)):
         recipe = _with_fraction_of(relatives[0], recipe)
     tokens, sets = prepare_recipe(recipe)
 
-    for run in relatives[:1]:
-        is_same_corpus = run.recipe.corpus == recipe.corpus and _texts_of(run) == _training_texts(sources)
-        if is_same_corpus and (_held_out_share(run, tokens) or 0) > TOLERATED_SHARE:
-            tokens = tokens_of(run)  # under `max_tokens`, training the tokenizer had a say in the split
+    if relatives and _has_same_corpus(relatives[0], recipe, sources):
+        tokens = _with_split_of(relatives[0], tokens)
 
     for run in ancestors:
         shares = {"corpus": _held_out_share(run, tokens)}
@@ -47,6 +47,23 @@ def _with_fraction_of(run: Run, recipe: Recipe) -> Recipe:
         change = f"validation.fraction {fraction:g}, not {recipe.validation.fraction:g}"
         log.log(NOTICE, f"using the split of {run.id}, which has read this corpus: {change}")
     return recipe.model_copy(update={"validation": recipe.validation.model_copy(update={"fraction": fraction})})
+
+
+def _has_same_corpus(run: Run, recipe: Recipe, sources: list[dict[str, Any]]) -> bool:
+    """Whether the recipe reads the run's texts in the same way, wherever the files are now."""
+    is_read_alike = run.recipe.identity().get("corpus") == recipe.identity().get("corpus")
+    has_own_split = any(map(_held_out_files, sources))
+    return is_read_alike and not has_own_split and _texts_of(run) == _training_texts(sources)
+
+
+def _with_split_of(run: Run, tokens: TokenData) -> TokenData:
+    """Returns the run's own tokens if only their split is clean: under `max_tokens`, its tokenizer had a say in it."""
+    share = _held_out_share(run, tokens)
+    if share is None or share <= TOLERATED_SHARE:
+        return tokens
+    own = tokens_of(run)
+    own_share = trained_share(run, lambda: own.validation, own.hash, is_held_out=True)
+    return own if own_share is not None and own_share <= TOLERATED_SHARE else tokens
 
 
 def _held_out_share(run: Run, tokens: TokenData) -> float | None:
@@ -68,7 +85,7 @@ def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -
             raise BadInput(Problem(message, key=key, hint="validate on other text, as a valid.txt beside train.txt"))
     if is_relative and shares["corpus"] is None:
         message = f"{run.id} has read a part of this corpus, and its own corpus is needed to tell which text"
-        raise BadInput(Problem(message, key="corpus", hint="put that corpus back where the run's recipe names it"))
+        raise BadInput(Problem(message, key="corpus", hint="restore that corpus, or copy the cache that has it"))
     if None in shares.values():
         log.log(NOTICE, f"the corpus of {run.id} is not on this machine, so it is not searched for validation text")
 

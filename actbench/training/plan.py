@@ -143,7 +143,7 @@ def _plan(recipe: Recipe, runs: Path, shares_code: bool) -> Plan:
     if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
         log.warning("optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
 
-    recipe, tokens, texts = prepare_with_parent(recipe)
+    recipe, tokens, texts = prepare_with_parent(recipe, runs)
     set_facts = {name: text.facts for name, text in texts.items()}
     code = code_hashes(recipe)
     recipe = _with_new_batches(recipe, runs, tokens, set_facts)

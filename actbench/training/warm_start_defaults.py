@@ -25,7 +25,7 @@ from actbench.config.shipped import find_file, is_shipped
 from actbench.errors import Problem
 from actbench.messages import log
 from actbench.store import Run
-from actbench.training.lineage import lineage
+from actbench.store.lineage import lineage
 
 S = TypeVar("S", bound=ActivationOptimizer)
 

@@ -85,6 +85,10 @@ def test_two_splits_of_the_same_text_are_refused():
     assert "which has little else" in refusal(pack, {"train.txt": VALID + " more", "valid.txt": VALID})
 
 
+def test_a_text_many_times_over_is_no_boilerplate():
+    assert not leaks(pack({"again.txt": (VALID + "\n") * 50}))
+
+
 def test_a_shared_quotation_changes_nothing():
     quotation = prose(2, 60)
     data = pack({"train.txt": TRAIN + quotation, "valid.txt": prose(3, 5000) + quotation})

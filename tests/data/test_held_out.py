@@ -47,7 +47,8 @@ def test_short_documents_are_found_alone_and_in_sequence():
 
 def test_boilerplate_counts_only_where_it_is_asked_for():
     licence = prose(0, 500)
-    held_out = HeldOutText([[licence + prose(1, 500)]])
+    held_out = HeldOutText([[licence + prose(1, 1500)]])
     training = [[licence + prose(seed, 500)] for seed in range(2, 20)]
-    assert held_out.search(training) == pytest.approx(0.5, abs=0.05)
+    assert held_out.search(training) == pytest.approx(0.25, abs=0.05)
     assert held_out.search(training, ignore_boilerplate=True) == 0
+    assert HeldOutText([[licence]]).search(training, ignore_boilerplate=True) == 1, "it is not all boilerplate"

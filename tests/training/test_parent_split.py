@@ -37,6 +37,15 @@ def test_it_has_that_split_under_max_tokens_too(further, tiny_recipe, write):
     assert np.array_equal(further(parent, corpus=corpus).tokens.validation, tokens_of(parent).validation)
 
 
+def test_a_parent_that_was_trained_on_its_held_out_text_passes_on_no_split(further, tiny_recipe, write, monkeypatch):
+    corpus = {"files": [str(write(3 * prose(0, 3000), "thrice.txt"))]}
+    with monkeypatch.context() as unchecked:
+        unchecked.setattr("actbench.data.tokens.packing.decontaminated", lambda parts: None)
+        unchecked.setattr("actbench.data.tokens.packing.CACHE_FORMAT", 7)
+        parent = train(tiny_recipe("gpt", corpus=corpus), "budget.steps=1")
+    assert "was trained on" in refusal(lambda: further(parent, corpus=corpus))
+
+
 def test_a_child_on_other_text_keeps_its_own_fraction(further, decoder, write):
     corpus = {"files": [str(write(prose(0, 3000), "other.txt"))]}
     assert further(decoder, corpus=corpus, validation={"fraction": 0.3}).recipe.validation.fraction == 0.3
