@@ -200,7 +200,7 @@ WIKITEXT = ["", " = Title = \n", "", " A line . \n", " Another . \n"]
         (WIKITEXT, " \n = Title = \n \n A line . \n Another . \n"),
         ([row.removesuffix("\n") for row in WIKITEXT], " \n = Title = \n \n A line . \n Another . \n"),
         ([row for row in WIKITEXT if row], " = Title = \n A line . \n Another . \n"),
-        (["One\n", "\n", "two\n"], "One\n\ntwo\n"),
+        (["One\n", "\n", "two"], "One\n\ntwo\n"),
         (["One.\n", "Two.\n"], None),
         (["One.", "", "Two."], None),
         (["One\nstory.\n", "", "Two.\n"], None),

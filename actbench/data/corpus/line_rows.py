@@ -17,7 +17,7 @@ def blank_line(rows: Iterable[str]) -> str | None:
     They are lines if each is a single line with its line end, and some are blank or all are indented. Rows without line
     ends are lines only if they begin with a heading of WikiText. Reading stops at the first row that rules both out.
     """
-    lines = []
+    lines: list[str] = []
     has_blank_rows = has_heading = False
     for row in islice(rows, JUDGED_ROWS):
         if not row.strip():
@@ -25,7 +25,8 @@ def blank_line(rows: Iterable[str]) -> str | None:
             continue
         if not lines:
             has_heading = bool(_HEADING.fullmatch(row))
-        if "\n" in row[:-1] or not (has_heading or row.endswith("\n")):
+        follows_a_line = not lines or has_heading or lines[-1].endswith("\n")  # a text's last line needs no end
+        if "\n" in row[:-1] or not follows_a_line:
             return None
         lines.append(row)
     if len(lines) < 2:
