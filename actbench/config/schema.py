@@ -49,9 +49,9 @@ class TokenizerSection(Section):
     kind: Literal["wordpiece", "byte_bpe"] = "byte_bpe"
     """a BERT needs `wordpiece`"""
     vocab_size: Annotated[Integer, Field(ge=300)] = 8192
-    """of a tokenizer that is trained"""
+    """of a tokenizer that is trained; at most 4,000,000"""
     lowercase: bool = True
-    """`wordpiece` only"""
+    """`wordpiece` only; a `vocab.txt` with capitals is never lower-cased"""
     file: str | None = None
     """a `tokenizer.json`, `vocab.txt` or `encoder.json` to use instead of training one on the training documents"""
 
