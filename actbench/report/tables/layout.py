@@ -1,7 +1,7 @@
 """Fits a table into a width without losing a character of it, for the terminal and for LaTeX.
 
-A table that is too wide goes through three steps, until it fits. Its cells wrap between words. Long leading columns,
-which name a row, become a heading above the rows that share them. The remaining columns follow in panels beneath.
+If a table is too wide, long leading columns, which name a row, become a heading above the rows that share them. Then
+its cells wrap between words, text before numbers. Columns that still do not fit follow in panels beneath.
 rich's tables would fold names and numbers instead, and take a hundred times as long.
 """
 
@@ -73,15 +73,8 @@ def panels(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[
     columns = []
     for (title, *cells), is_numeric in zip(zip(*lines, strict=True), numeric, strict=True):
         columns.append(_Column(title, cells, is_numeric, width))
-    if _total([column.narrow for column in columns]) <= width:
-        return [_panel([], columns, width, width)]
-
     n_names = _count_names(columns)
-    longest_word = max(column.narrowest for column in columns[n_names:])
-    room_for_names = min(width // 4, width - len(INDENT + GAP) - longest_word)
-    n_lifted = 0
-    while n_lifted < n_names and _total([column.narrow for column in columns[n_lifted:n_names]]) > room_for_names:
-        n_lifted += 1
+    n_lifted = _count_lifted(columns[:n_names], columns[n_names:], width)
     lifted, names, others = columns[:n_lifted], columns[n_lifted:n_names], columns[n_names:]
     room = width - len(INDENT) if lifted else width
     return [_panel(lifted, group, room, width) for group in _side_by_side(names, others, room)]
@@ -135,6 +128,11 @@ class _Column:
         longest = max(map(len, self.cells), default=0)
         return max(self.narrowest, longest if self.numeric else min(longest, NARROW))
 
+    @property
+    def tight(self) -> int:
+        """The width at which a number's interval wraps too."""
+        return self.narrowest if self.numeric else self.narrow
+
     @cached_property
     def narrowest(self) -> int:
         """The width of its longest word. A word that no line can hold is folded anyway, and asks for half a line."""
@@ -154,8 +152,23 @@ def _count_names(columns: Sequence[_Column]) -> int:
     return len(columns) - 1
 
 
+def _count_lifted(names: Sequence[_Column], others: Sequence[_Column], width: int) -> int:
+    """The number of `names` that become a heading: none if there is room, or else until the rest is short."""
+    widths = [column.widest for column in names]
+    if _total([*widths, *(column.narrow for column in others)]) <= width:
+        return 0
+    longest_word = max(column.narrowest for column in others)
+    room = min(width // 4, width - len(INDENT + GAP) - longest_word)
+    for count in range(len(names)):
+        if _total(widths[count:]) <= room:
+            return count
+    return len(names)
+
+
 def _side_by_side(names: list[_Column], others: list[_Column], room: int) -> list[list[_Column]]:
     """Fills panels with the `others` from left to right. Each panel begins with the `names`."""
+    if _total([column.tight for column in (*names, *others)]) <= room:
+        return [[*names, *others]]
     groups = [[*names, others[0]]]
     for column in others[1:]:
         if _total([each.narrow for each in (*groups[-1], column)]) > room:
@@ -180,7 +193,7 @@ def _panel(lifted: Sequence[_Column], columns: Sequence[_Column], room: int, wid
 def _widths(columns: Sequence[_Column], room: int) -> list[int]:
     """Narrows the widest column, a character at a time, until the columns fit."""
     widths = [min(column.widest, max(1, room)) for column in columns]
-    for floors in ([column.narrow for column in columns], [column.narrowest for column in columns]):
+    for floors in zip(*((column.narrow, column.tight, column.narrowest) for column in columns), strict=True):
         while _total(widths) > room:
             shrinkable = [index for index, floor in enumerate(floors) if widths[index] > floor]
             if not shrinkable:
