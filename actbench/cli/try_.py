@@ -40,14 +40,7 @@ def try_(
     minutes: Annotated[
         float | None, typer.Option(min=0, help="Train as many steps, or rungs of a ladder, as fit into this time.")
     ] = None,
-    steps: Annotated[
-        int | None,
-        typer.Option(
-            min=1,
-            help="Training steps per model, instead of --minutes. Without --optimizer or --recipe, the model is then "
-            "nano/gpt, or femto/gpt with --thorough.",
-        ),
-    ] = None,
+    steps: Annotated[int | None, typer.Option(min=1, help="Training steps per model, instead of --minutes.")] = None,
     seeds: Annotated[int, typer.Option(min=2, help="Pairs of runs. With fewer than six nothing can be concluded.")] = 6,
     sizes: Annotated[int, typer.Option(min=1, max=4, help="Number of model sizes, doubling in width.")] = 1,
     thorough: Annotated[

@@ -5,6 +5,4 @@
 2. What is trained: checks.py refuses what cannot be compared, plan.py writes the study, and timing.py tells how long it
    takes. lengths.py goes from a first look to long runs, and ladder.py from one size to the next.
 3. What came of it: results/.
-
-released.py has all that serves only the commands and the stored trials of earlier releases.
 """

@@ -28,7 +28,7 @@ from actbench.trial.results.result import Result
 from actbench.trial.timing import Machine, runs_of_setting, seconds_of_setting
 
 CPU_RUNGS = 2  # the higher ones would take a CPU weeks
-MAX_PASSES = 2.5  # over its text, for a long rung: the second reads the built-in text twice
+MAX_PASSES = 2.5  # over its text: the second reads the built-in text twice
 OWN_TEXT = "--set 'corpus={source: files, files: [texts/*.txt]}'"
 
 
@@ -56,14 +56,14 @@ def reach(trial: Trial, machine: Machine) -> tuple[int, str]:
     The minutes are those of the whole climb, finished rungs included. So the same command always ends on the same rung.
     Raises BadInput if even the first is out of reach, or if the disk is too small.
     """
-    n_shipped = 1 + len(settings.rungs_above(trial.recipe))
+    n_shipped = 1 + len(settings.HIGHER_RUNGS)
     n_rungs, cost, obstacle = 0, Cost(), ""
     going_on = trial  # without the losers of the rungs that are finished
     for rung in range(1, n_shipped + 1):
         up_to_here, going_on = replace(trial, rungs=rung), replace(going_on, rungs=rung)
         obstacle = _not_asked_for(trial, rung, machine)
         if not obstacle:
-            if rung > _cpu_rungs(trial):
+            if rung > CPU_RUNGS:
                 log.warning(f"rung {rung} is made for a GPU but is untested on one, and its rate is not tuned")
             try:
                 cost = _with_top_rung(cost, up_to_here, going_on, machine)
@@ -158,14 +158,6 @@ def _size(n_bytes: float) -> str:
     return f"{n_bytes / 1e9:,.1f} GB" if n_bytes >= 1e9 else f"{n_bytes / 1e6:,.1f} MB"
 
 
-def _is_short(trial: Trial) -> bool:
-    return trial.recipe not in settings.LONG_DECODERS.values()
-
-
-def _cpu_rungs(trial: Trial) -> int:
-    return settings.SHORT_CPU_RUNGS if _is_short(trial) else CPU_RUNGS
-
-
 def _warn_of_weak_ladder(trial: Trial) -> None:
     if trial.seeds < ENOUGH_PAIRS:
         log.warning(f"with fewer than {ENOUGH_PAIRS} seeds, no rung gives a verdict, and no loser is stopped")
@@ -177,7 +169,7 @@ def _warn_of_weak_ladder(trial: Trial) -> None:
 def _not_asked_for(trial: Trial, rung: int, machine: Machine) -> str:
     if trial.rungs is not None:
         return f"needs --rungs {rung}" if rung > trial.rungs else ""
-    if rung <= _cpu_rungs(trial):
+    if rung <= CPU_RUNGS:
         return ""
     if machine.is_local and choose(trial.recipes[0].hardware).device != "cuda":
         return "is made for an NVIDIA GPU"
@@ -193,8 +185,7 @@ def _lack_of_time(trial: Trial, total_s: float) -> str:
 def lack_of_text(trial: Trial, runs: Path) -> str:
     """Prepares the text of the trial's top rung. Returns what is wrong with it, if anything is."""
     recipe = trial.recipes[-1]
-    passes = 1 if _is_short(trial) else MAX_PASSES
-    needed = round((recipe.total_steps or 0) * recipe.tokens_per_step / passes)
+    needed = round((recipe.total_steps or 0) * recipe.tokens_per_step / MAX_PASSES)
     need = f"needs {count(needed)} tokens, or about {_size(text_bytes(recipe, needed))} of text"
     try:
         _prepare_text(recipe)

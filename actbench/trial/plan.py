@@ -8,10 +8,8 @@ import yaml
 
 from actbench.config import dump
 from actbench.config.placement import is_scaled
-from actbench.messages import log
 from actbench.store.atomic import write_text
 from actbench.study.schema import RATE
-from actbench.trial.released import COMMAND_FILE, is_of_earlier_release
 from actbench.trial.request import Trial
 from actbench.trial.scales import Scaled, label_among
 
@@ -22,12 +20,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
     """Writes the study and its recipes. A thorough trial has a grid of learning rates."""
     seeds = [trial.recipes[0].seed + n for n in range(trial.seeds)]
     folder.mkdir(parents=True, exist_ok=True)
-    keeps_grid_rates = is_of_earlier_release(folder)  # or its finished runs would all be trained again
-    if not keeps_grid_rates:
-        write_text(folder / COMMAND_FILE, f"{trial.command}\n")
-    elif trial.mode.tunes_rates:
-        hint = f"to train between them, remove {folder} and give --recipe {trial.recipe}"
-        log.warning(f"this trial was begun at the rates of a coarse grid, which can fake a trend ({hint})")
+    write_text(folder / "command.txt", f"{trial.command}\n")
     experiments, comparisons = [], []
     for number, (recipe, scaled) in enumerate(zip(trial.recipes, trial.scaled, strict=True)):
         file = f"recipe-{number}.yaml"
@@ -35,7 +28,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
         experiment: dict[str, object] = {"recipe": file}
         if trial.mode.tunes_rates:
             rates = [factor * recipe.optimizer.lr for factor in RATE_FACTORS]
-            experiment |= {"grid": {RATE: rates}, "extend_grid": True, "interpolate_grid": not keeps_grid_rates}
+            experiment |= {"grid": {RATE: rates}, "extend_grid": True, "interpolate_grid": True}
         written = [trial.specs[each.activation].model_dump() for each in scaled]
         axes = {"seed": seeds, "model.activation": written}
         experiments.append({**experiment, "axes": axes})

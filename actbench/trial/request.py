@@ -10,7 +10,6 @@ from typing import Any
 
 from actbench.activations import canonical
 from actbench.activations.arguments import BLOCK
-from actbench.activations.notation import split_activations as split_activations  # released here
 from actbench.activations.options import looks_like_block
 from actbench.activations.registry import is_built_in
 from actbench.analysis.verdicts import ENOUGH_PAIRS, MARGIN
@@ -73,9 +72,11 @@ class Trial:
         return THOROUGH if self.thorough else ONE_LENGTH
 
     def in_mode(self, mode: Mode) -> "Trial":
-        """The trial with the flags of another mode."""
+        """The trial with the flags of another mode. A ladder begins with the long runs."""
+        kind = optimizer_of(self.recipe)
         return replace(
             self,
+            recipe=LADDER.decoders[kind] if mode is LADDER and kind else self.recipe,
             has_first_look=mode.has_first_look,
             quick=mode is QUICK,
             thorough=mode is THOROUGH,

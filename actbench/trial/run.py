@@ -99,7 +99,7 @@ def try_activations(
         rungs=rungs,
     )
     runs = runs_folder(folder)
-    trial = resolved(trial, runs, recipe=user_path(recipe) if recipe else None, optimizer=optimizer, margin=margin)
+    trial = resolved(trial, recipe=user_path(recipe) if recipe else None, optimizer=optimizer, margin=margin)
     options = dict(launcher_options or {})
     site = _site_options(launcher, options, jobs, runs)
     if jobs is not None:

@@ -13,8 +13,6 @@ from actbench.training.runtime.footprint import parameters
 DECODERS = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # of `try`, by optimiser
 LONG_DECODERS = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # for its verdict
 HIGHER_RUNGS = tuple(Path("ladder", name) for name in ("430k", "13m", "35m", "110m"))  # the long runs are the first
-# The ladder that a command means which names the recipe of the first look. Three of its rungs are for a CPU.
-SHORT_RUNGS, SHORT_CPU_RUNGS = tuple(Path("ladder", name) for name in "2345"), 3
 PLAIN_DECODER = Path("femto/gpt")  # for changes that the DECODERS cannot take
 LONGER = 4  # times the tokens, in a thorough trial
 
@@ -93,26 +91,20 @@ def with_controls(first: Setting) -> list[Setting]:
     ]
 
 
-def rungs_above(decoder: Path) -> tuple[Path, ...]:
-    """The higher rungs of the ladder that begins with one of try's own decoders."""
-    return HIGHER_RUNGS if decoder in LONG_DECODERS.values() else SHORT_RUNGS
-
-
 def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
-    """`--ladder`: one of try's own decoders, and the higher rungs with its overrides.
+    """`--ladder`: one of the LONG_DECODERS, and the higher rungs with its overrides.
 
     The rungs with Muon take the first one's optimiser. Those with AdamW follow a published recipe, and keep it.
     """
-    decoders = LONG_DECODERS if first.file in LONG_DECODERS.values() else DECODERS
     optimizer = first.recipe.optimizer
-    suffix = first.recipe.name.removeprefix(load_recipe(decoders["muon"]).name)
+    suffix = first.recipe.name.removeprefix(load_recipe(LONG_DECODERS["muon"]).name)
     rungs = [first]
-    for file in rungs_above(first.file)[: n_rungs - 1]:
+    for file in HIGHER_RUNGS[: n_rungs - 1]:
         shipped = load_recipe(file)
         follows_first = shipped.optimizer.kind == "muon"
         kind = optimizer.kind if follows_first else shipped.optimizer.kind
         # A rate that suits the first rung is too high for the top ones, so they keep their ratio to it.
-        usual_rate = load_recipe(decoders["muon"] if follows_first else first.file).optimizer.lr
+        usual_rate = load_recipe(LONG_DECODERS["muon"] if follows_first else first.file).optimizer.lr
         rate = optimizer.lr / usual_rate * shipped.optimizer.lr
         name = shipped.name + (suffix if follows_first else "")  # or either optimiser would train the same runs anew
         own = (f"optimizer.kind={kind}", f"optimizer.lr={rate:.3g}", f"name={name}")

@@ -19,7 +19,6 @@ from actbench.training.pretrain import pretrain
 from actbench.training.runtime.footprint import PROCESS_BYTES, parameters
 from actbench.training.runtime.hardware import has_compiler
 from actbench.trial import ladder, settings, timing
-from actbench.trial.defaults import resolved
 from actbench.trial.request import Trial
 from support.commands import command
 from support.faults import refusal
@@ -124,15 +123,11 @@ def test_a_rung_is_timed_compiled_if_it_trains_compiled(monkeypatch, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_begun_ladder_of_short_runs_keeps_its_rungs(tmp_path):
-    short = replace(SHIPPED, recipe=settings.DECODERS["muon"])
-    assert resolved(short, tmp_path) == replace(SHIPPED, margin=0.005)
-    (tmp_path / short.name).mkdir()
-    (tmp_path / short.name / "study.yaml").touch()
-    assert resolved(short, tmp_path).recipes[1:] == list(map(load_recipe, settings.SHORT_RUNGS))
-    for asked, expected in {4: [4, 4, 4, 4, 8], 16: [16, 20, 12, 16, 16]}.items():
-        recipes = replace(short, changes=(f"batch.accumulate={asked}",)).recipes
-        assert [recipe.batch.accumulate for recipe in recipes] == expected
+def test_a_rung_has_at_least_the_micro_batches_that_are_asked_for_and_they_divide_its_batch():
+    changed = replace(SHIPPED, changes=("batch.accumulate=16",))
+    for recipe, shipped in zip(changed.recipes, SHIPPED.recipes, strict=True):
+        assert recipe.batch.accumulate >= max(16, shipped.batch.accumulate)
+        assert recipe.batch.sequences % recipe.batch.accumulate == 0
 
 
 @pytest.mark.slow
@@ -160,6 +155,7 @@ def test_a_rung_that_cannot_be_trained_ends_the_climb_below_it(tiny_ladder, writ
     [
         ({"thorough": True}, "give one of them"),
         ({"recipe": "nano/gpt"}, "has recipes of its own"),
+        ({"recipe": "femto/gpt-quiet"}, "begins with the long runs"),
         ({"recipe": "nano/bert"}, "has recipes of its own"),
         ({"changes": ["model={n_layers: 4}"]}, "has recipes of its own"),
         ({"rungs": 6}, "needs 1 to 5"),
@@ -204,12 +200,12 @@ def test_the_fourth_rung_fits_a_modest_card_with_each_of_the_papers_functions():
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("file", [settings.HIGHER_RUNGS[0], *settings.SHORT_RUNGS], ids=str)
-def test_each_rung_takes_real_steps(file, tmp_path):
+def test_the_second_rung_takes_real_steps(tmp_path):
     """At its whole size and length, but with one sequence, and in fp32: a CPU may only emulate bf16."""
     changes = ["corpus={source: builtin}", "budget.steps=2", "batch.sequences=1", "batch.accumulate=1"]
     changes += ["validation={fraction: 0.05, sequences: 1}", "hardware={precision: fp32, compile: never}"]
-    run = pretrain(plan(load_recipe(file, [*changes, "logging.every_steps=1"]), tmp_path), resume=False)
+    recipe = load_recipe(settings.HIGHER_RUNGS[0], [*changes, "logging.every_steps=1"])
+    run = pretrain(plan(recipe, tmp_path), resume=False)
     first_loss = next(row["loss"] for row in run.metrics() if row["kind"] == "train")
     assert run.summary["steps"] == 2 and run.summary["validation_loss"] < 2 * first_loss
     assert load(run).layers[-1].feed_forward.down.weight.any(), "it started at zero"

@@ -199,7 +199,7 @@ def test_a_function_that_diverges_only_as_written_is_recommended_scaled_and_with
 def test_a_win_in_the_decoder_of_try_leads_to_the_ladder_and_names_the_optimiser(result):
     trial = Trial(("silu",), ("gelu", "swiglu"), recipe=DECODERS["muon"], steps=900)
     screen = TrialSummary(trial, "gelu", [result(difference(-0.05), difference(-0.05))], Mock(failed={})).to_text()
-    assert screen.endswith("actbench try silu --against gelu --recipe femto/gpt-quiet --set seed=6 --ladder --seeds 6")
+    assert screen.endswith("try silu --against gelu --recipe femto/gpt-lasting --set seed=6 --ladder --seeds 6")
     assert "This is with Muon" in screen and "--recipe femto/gpt-quiet-adamw" in screen
 
 

@@ -1,4 +1,4 @@
-"""Which decoder `actbench try` trains, and that released commands and trials keep theirs."""
+"""Which decoder `actbench try` trains, and what a trial is called."""
 
 import shlex
 import shutil
@@ -10,11 +10,7 @@ import pytest
 from actbench import try_activations
 from actbench.config.optimizer import OptimizerSection
 from actbench.config.shipped import FOLDER
-from actbench.messages import sent_to
 from actbench.study import load_study
-from actbench.trial.defaults import resolved
-from actbench.trial.released import COMMAND_FILE
-from actbench.trial.request import Trial
 from actbench.trial.run import plan_trial
 from actbench.trial.settings import DECODERS, LONG_DECODERS
 from actbench.trial.timing import Machine
@@ -52,10 +48,10 @@ def asked(monkeypatch, tmp_path):
         ("--optimizer AdamW", "femto/gpt-quiet-adamw", None),
         ("--optimizer muon --steps 900", "femto/gpt-quiet", None),
         ("--set optimizer.kind=adamw", "femto/gpt-quiet-adamw", None),
-        ("--steps 900", "nano/gpt", None),
-        ("--set budget.steps=900", "nano/gpt", None),
-        ("--steps 900 --thorough", "femto/gpt", None),
-        ("--set model.layout=gpt2", "femto/gpt", 10),
+        ("--steps 900", "femto/gpt-quiet", None),
+        ("--set budget.steps=900", "femto/gpt-quiet", None),
+        ("--steps 900 --thorough", "femto/gpt-quiet", None),
+        ("--set model.layout=gpt2", "femto/gpt", None),
     ],
 )
 def test_the_options_choose_the_decoder(asked, words, recipe, minutes):
@@ -72,34 +68,18 @@ def test_both_optimisers_train_one_model(asked):
 
 
 @pytest.mark.slow
-def test_the_printed_command_names_its_recipe_and_released_commands_keep_theirs(asked):
+def test_the_printed_command_names_its_recipe_and_steps_set_the_validations(asked):
     for request in (asked(), asked("--recipe", "nano/gpt"), asked("--optimizer", "muon", "--steps", 900)):
         assert asked(*shlex.split(request.command)[3:]) == request
-    (recipe,) = asked("--set", "hardware.compile=never", "--steps", 310, "--seeds", 6).recipes
+    (recipe,) = asked("--recipe", "nano/gpt", "--steps", 310).recipes
     assert (recipe.name, recipe.validation.every_steps) == ("gpt-nano-try", 25)
     assert asked("--steps", 310, "--set", "validation.every_steps=7").recipes[0].validation.every_steps == 7
 
 
-def test_a_trial_of_an_earlier_release_goes_on_in_its_decoder(asked):
-    folder = Path("runs/try-relu2-86b0b358")  # as 0.2.0 names it
-    folder.mkdir(parents=True)
-    (folder / "study.yaml").touch()
-    assert asked().name == folder.name != asked("--optimizer", "muon").name
-    (folder / COMMAND_FILE).touch()
-    assert asked().recipe == Path("femto/gpt-quiet")
-
-
 @pytest.mark.slow
-def test_a_thorough_trial_of_an_earlier_release_keeps_the_rates_of_its_grid(asked):
-    trial = asked("--thorough", "--against", "gelu", "--seeds", 2)
-
-    def interpolates():
-        _, file = plan_trial(trial, Machine(Path("runs"), None))
-        return {job.interpolate_grid for job in load_study(file).jobs}
-
-    assert interpolates() == {True}
-    Path("runs", trial.name, COMMAND_FILE).unlink()
-    assert interpolates() == interpolates() == {False}
+def test_a_thorough_trial_trains_between_the_rates_of_its_grid(asked):
+    _, file = plan_trial(asked("--thorough", "--against", "gelu", "--seeds", 2), Machine(Path("runs"), None))
+    assert {job.interpolate_grid for job in load_study(file).jobs} == {True}
 
 
 @pytest.mark.slow
@@ -113,22 +93,6 @@ def test_only_a_command_without_a_length_or_a_recipe_gets_both_lengths(asked):
         assert [recipe.total_steps for recipe in trial.recipes] == [400] and trial.margin == 0.005
 
 
-def test_an_unfinished_trial_of_short_runs_goes_on_before_long_runs_begin(asked):
-    folder = Path("runs/try-relu2-53eab40d")  # as 0.3.0 names it
-    folder.mkdir(parents=True)
-    (folder / "study.yaml").touch()
-    assert asked().name == folder.name and asked("--quick").has_first_look
-    (folder / "report.html").touch()
-    assert asked().has_first_look
-
-
-def test_steps_alone_warn_of_the_other_model_and_optimiser(asked):
-    messages = []
-    with sent_to(messages.append):
-        resolved(Trial(("relu",), steps=9), Path("runs"))
-    assert messages[0].startswith("warning: --steps alone also switches the model and the optimiser, to nano/gpt")
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "name"),
@@ -138,29 +102,19 @@ def test_steps_alone_warn_of_the_other_model_and_optimiser(asked):
         ("--optimizer adamw", "1c8a0fe2"),
         ("--set seed=6", "e196de32"),
         ("--minutes 30", "da363da6"),
-        ("--steps 900", "052fb8cc"),
         ("--optimizer muon --steps 900", "5c6b5b76"),
         ("--sizes 2", "4139fc75"),
         ("--recipe femto/gpt-lasting", "1e8fc30d"),
         ("--recipe nano/bert --seeds 8", "1f2500e9"),
-        ("--thorough", "54b9a228"),
-        ("--thorough --optimizer adamw", "d20c44ca"),
-        ("--thorough --steps 900", "52e16f0c"),
         ("--thorough --recipe femto/gpt-lasting", "d0da14c5"),
         ("--thorough --recipe femto/gpt-quiet", "54b9a228"),
+        ("--thorough", "d0da14c5"),
         ("--ladder", "488b6e36"),
         ("--ladder --rungs 3 --optimizer adamw", "f8c10969"),
-        ("--ladder --recipe femto/gpt-quiet", "b236d9ec"),
-        ("--set model.layout=gpt2", "6b4a213e"),
     ],
 )
-def test_a_trial_that_0_4_0_began_goes_on_under_its_name(asked, words, name):
-    folder = Path(f"runs/try-relu2-{name}")
-    folder.mkdir(parents=True)
-    (folder / "study.yaml").touch()
-    (folder / COMMAND_FILE).touch()
-    trial = asked(*words.split())
-    assert trial.name == folder.name
+def test_a_command_keeps_its_trials_name_so_that_it_resumes(asked, words, name):
+    assert asked(*words.split()).name == f"try-relu2-{name}"
 
 
 @pytest.mark.slow
@@ -169,13 +123,6 @@ def test_a_recipe_means_the_same_however_it_is_named(asked):
     for file in (FOLDER / "femto/gpt-lasting.yaml", "copies/femto/gpt-lasting.yaml"):
         for mode in ([], ["--ladder"], ["--thorough"], ["--steps", 900]):
             assert asked("--recipe", file, *mode) == asked("--recipe", "femto/gpt-lasting", *mode)
-
-
-def test_a_trial_that_0_4_0_began_by_a_decoders_path_keeps_its_validations(asked):
-    folder = Path("runs/try-relu2-d99beb10")
-    folder.mkdir(parents=True)
-    (folder / "recipe-0.yaml").write_text("extends: femto/gpt-lasting\nvalidation: {every_steps: 75}\n")
-    assert asked("--recipe", FOLDER / "femto/gpt-lasting.yaml", "--steps", 900).name == folder.name
 
 
 def test_every_optimiser_has_a_short_and_a_long_decoder():
