@@ -17,8 +17,8 @@ from actbench.analysis.grids import GRID_SEED
 from actbench.config import Recipe
 from actbench.config.placement import activation_in_label, as_label, as_recorded, short_name
 from actbench.data.hub import Unreachable
-from actbench.errors import BadInput, Problem, Say, rewriting_problems
-from actbench.messages import Once, filtered, log, sent_to
+from actbench.errors import BadInput, Problem, rewriting_problems
+from actbench.messages import Once, filtered, log
 from actbench.store import Run
 from actbench.study.file import LoadedStudy, load_study
 from actbench.study.follow_ups import EvaluateFollowUp, FollowUp, announce, check_data, expected_runs, plan_follow_up
@@ -31,6 +31,7 @@ from actbench.study.reading.changes import Changes
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
+from actbench.training.activation_checks import check_comparable
 from actbench.training.compat import candidate_names, folder_of, listing_once, run_folder
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
@@ -208,18 +209,17 @@ class Graph:
         return tasks
 
 
-def open_study(path: Path, runs: Path, say: Say | None = None, changes: Changes | None = None) -> Graph:
+def open_study(path: Path, runs: Path, *, changes: Changes | None = None) -> Graph:
     """Reads a study file and plans its runs. Raises BadInput listing everything that is invalid or cannot run here."""
-    return plan_graph(load_study(path, changes), runs, say)
+    return plan_graph(load_study(path, changes), runs)
 
 
-def plan_graph(loaded: LoadedStudy, runs: Path, say: Say | None = None) -> Graph:
+def plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
     """Prepares every run's tokens and every follow-up's data. Raises BadInput listing everything that cannot run here.
 
-    Shared data is prepared once. If the hub is unreachable, no further requests are made. `say` gets the messages
-    instead of stderr.
+    Shared data is prepared once. If the hub is unreachable, no further requests are made.
     """
-    with sent_to(say), filtered(Once()), listing_once():
+    with filtered(Once()), listing_once():
         return _plan_graph(loaded, runs)
 
 
@@ -249,6 +249,8 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
         try:
             plans = [prepare(point) for point in points]
             tuning_plans = [prepare(_for_tuning(point)) for point in points] if job.points else []
+            if not any(Run(plan.folder).manifest for plan in plans):
+                check_comparable(recipe.model)
         except Unreachable:
             raise
         except BadInput as error:

@@ -10,8 +10,8 @@ from pydantic import Field, ValidationError
 
 from actbench.analysis.claims import Statement
 from actbench.config.section import Section
-from actbench.errors import ActbenchError, BadInput, Problem, Say
-from actbench.messages import log, sent_to
+from actbench.errors import ActbenchError, BadInput, Problem
+from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.table import Table
@@ -55,7 +55,6 @@ class Stated(Section):
 def run_study(
     graph: Graph,
     launcher: Launcher,
-    say: Say | None = None,
     *,
     retry: bool = False,
     only: Collection[str] = (),
@@ -68,57 +67,55 @@ def run_study(
     A failed run does not stop the others, and is rerun only with `retry`. Raises Interrupted after a signal, once
     active runs have saved their state; calling again resumes. The claim and comparisons are recorded before
     anything runs; raises BadInput where that record is damaged. With `only` or `seeds`, a part is trained (see
-    `select`); the report still covers all finished runs. `say` gets the messages instead of stderr. `on_progress`
-    is called whenever a task ends. `on_verdicts` gets a model's verdicts as soon as its pre-training runs have ended,
-    and a claim's as soon as its own runs have, unless that is the end of the study.
+    `select`); the report still covers all finished runs. `on_progress` is called whenever a task ends. `on_verdicts`
+    gets a model's verdicts as soon as its pre-training runs have ended, and a claim's as soon as its own runs have,
+    unless that is the end of the study.
     """
-    with sent_to(say):
-        graph = on_one_text(graph, only)
-        part, finished = select(graph, only, seeds), len(graph.finished())
-        if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
-            check_device(part)
-        statements = _statements(graph, finished, record=True)
-        record_added(graph.added, graph.folder)
-        jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
-        scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
-        tasks = scheduler.first_tasks()
-        log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
-        if isinstance(launcher, LocalLauncher):
-            launcher.on_warning = scheduler.warn_once
-            if launcher.logs and tasks:
-                log.info(f"each task writes its steps to a file in {launcher.logs}")
+    graph = on_one_text(graph, only)
+    part, finished = select(graph, only, seeds), len(graph.finished())
+    if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
+        check_device(part)
+    statements = _statements(graph, finished, record=True)
+    record_added(graph.added, graph.folder)
+    jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
+    scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
+    tasks = scheduler.first_tasks()
+    log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
+    if isinstance(launcher, LocalLauncher):
+        launcher.on_warning = scheduler.warn_once
+        if launcher.logs and tasks:
+            log.info(f"each task writes its steps to a file in {launcher.logs}")
 
-        def ended(task: Task, result: TaskResult) -> list[Task]:
-            following = scheduler.ended(task, result)
-            if on_verdicts is None or scheduler.done == scheduler.total:
-                return following
-            if model := scheduler.model_completed_by(task):
-                verdicts = verdicts_of_model(graph.extended(), model, statements)
-            else:
-                whole = graph if only or seeds else scheduler.graph  # a claim may need runs that the part leaves out
-                verdicts = verdicts_decided_by(task, whole, scheduler.under_way, statements)
-            if verdicts.rows:
-                on_verdicts(verdicts)
+    def ended(task: Task, result: TaskResult) -> list[Task]:
+        following = scheduler.ended(task, result)
+        if on_verdicts is None or scheduler.done == scheduler.total:
             return following
+        if model := scheduler.model_completed_by(task):
+            verdicts = verdicts_of_model(graph.extended(), model, statements)
+        else:
+            whole = graph if only or seeds else scheduler.graph  # a claim may need runs that the part leaves out
+            verdicts = verdicts_decided_by(task, whole, scheduler.under_way, statements)
+        if verdicts.rows:
+            on_verdicts(verdicts)
+        return following
 
-        run_tasks(launcher, tasks, ended, STOPPED)
-        graph, part = graph.extended(), scheduler.graph
-        waiting = sum(node.best is None for node in part.nodes)
-        if waiting:
-            log.info(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
-        with interruptible(STOPPED):
-            failed = scheduler.unrecorded | _approximate(part)
-        return replace(_report(graph), failed={**failed, **part.failed()})
+    run_tasks(launcher, tasks, ended, STOPPED)
+    graph, part = graph.extended(), scheduler.graph
+    waiting = sum(node.best is None for node in part.nodes)
+    if waiting:
+        log.info(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
+    with interruptible(STOPPED):
+        failed = scheduler.unrecorded | _approximate(part)
+    return replace(_report(graph), failed={**failed, **part.failed()})
 
 
-def report_study(graph: Graph, say: Say | None = None) -> tuple[Path | None, int]:
+def report_study(graph: Graph) -> tuple[Path | None, int]:
     """Writes the report of what is finished, and returns its page, if any, and the number of finished runs.
 
     The report names runs that were begun and are not finished. Raises BadInput where the record of the claim is
     damaged.
     """
-    with sent_to(say):
-        outcome = _report(graph)
+    outcome = _report(graph)
     if outcome.report:
         record_added(graph.added, graph.folder)
     return outcome.report, outcome.finished

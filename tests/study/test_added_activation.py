@@ -111,3 +111,10 @@ def test_set_and_extends_lead_to_it(study_file, write):
     stderr = command("study", "plan", write("extends: more.yaml"), check=2).stderr
     assert "more.yaml:2: these experiments replace all those of study.yaml (--add" in stderr
     assert load_study(Path("polycom-text-nano")).warnings == load_study(write("extends: study.yaml")).warnings == ()
+
+
+@pytest.mark.slow
+def test_a_study_refuses_what_try_refuses(study_file, write, tmp_path):
+    write("import torch\ndef drops(x):\n    return torch.nn.functional.dropout(x, 0.1)\n", "drops.py")
+    path = study_file(experiments=[experiment(activations=["gelu", "drops.py:drops"])])
+    assert "two calls in evaluation mode differ" in refusal(open_study, path, tmp_path / "runs")

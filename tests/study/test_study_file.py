@@ -1,5 +1,7 @@
 """Every problem of a study file is reported before anything runs, with its place and a suggestion."""
 
+from pathlib import Path
+
 import pytest
 
 from actbench.study import Changes, load_study
@@ -164,9 +166,11 @@ def test_bad_options_are_quoted_as_they_were_typed(study_file):
 
 @pytest.mark.slow
 def test_warnings_are_given_once(study_file, corpus_file, write):
-    """Of a text that all its runs read twice."""
-    twice = f"corpus.files=[{corpus_file}, {write(corpus_file.read_text(), 'copy.jsonl')}]"
-    assert command("study", "plan", study_file(), "--set", twice).stderr.count("hold the same text") == 1
+    """Of a glob that all its runs read."""
+    write(corpus_file.read_text(), "texts.jsonl")
+    Path("texts.d").mkdir()
+    write("More.", "texts.d/more.txt")
+    assert command("study", "plan", study_file(), "--set", "corpus.files=[texts.*]").stderr.count("skips folders") == 1
 
 
 def test_set_must_reach_an_experiment(tiny_recipe, study_file):
