@@ -66,7 +66,7 @@ def copying_warnings(write: Say) -> Iterator[None]:
 @contextmanager
 def filtered(keep: Filter) -> Iterator[None]:
     """Drops those of the body's messages for which `keep` is false."""
-    log.addFilter(keep)
+    log.filters.insert(0, keep)  # the innermost first, or an outer Once would count a muted message as given
     try:
         yield
     finally:

@@ -69,9 +69,9 @@ def _sides(claim: Claim, baseline: str) -> set[str]:
 def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]) -> Family:
     study = graph.study
     text = StudyText(study.title, study.about, study.all_claims, study.comparisons, tuple(statements))
-    controls = {study.controls.get(node.model) for node in nodes}
+    control_models = {study.controls.get(node.model) for node in nodes}
     of_controls = [
-        node for node in graph.nodes if node.model in controls and node.best is not None and node.run.manifest
+        node for node in graph.nodes if node.model in control_models and node.best is not None and node.run.manifest
     ]
     runs = graph.compared(node.run for node in (*nodes, *of_controls))
     grids = dict.fromkeys(node.tuning_runs for node in nodes if node.best is not None)

@@ -1,9 +1,8 @@
 """Every problem of a study file is reported before anything runs, with its place and a suggestion."""
 
-from pathlib import Path
-
 import pytest
 
+from actbench.messages import log, muted
 from actbench.study import Changes, load_study
 from support.commands import command
 from support.faults import refusal
@@ -165,12 +164,14 @@ def test_bad_options_are_quoted_as_they_were_typed(study_file):
 
 
 @pytest.mark.slow
-def test_warnings_are_given_once(study_file, corpus_file, write):
-    """Of a glob that all its runs read."""
-    write(corpus_file.read_text(), "texts.jsonl")
-    Path("texts.d").mkdir()
-    write("More.", "texts.d/more.txt")
-    assert command("study", "plan", study_file(), "--set", "corpus.files=[texts.*]").stderr.count("skips folders") == 1
+def test_a_warning_about_every_recipe_is_given_once_even_if_it_was_muted_first(study_file, monkeypatch):
+    def warn(recipe):
+        with muted():
+            log.warning("this recipe is odd")
+        log.warning("this recipe is odd")
+
+    monkeypatch.setattr("actbench.training.plan.check_zero_start", warn)
+    assert command("study", "plan", study_file()).stderr.count("this recipe is odd") == 1
 
 
 def test_set_must_reach_an_experiment(tiny_recipe, study_file):
