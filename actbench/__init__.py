@@ -9,14 +9,11 @@ For Lightning's Trainer: `PretrainingModule(recipe)` and `PretrainingData(recipe
 from __future__ import annotations
 
 import importlib
-import sys
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from wrapt import register_post_import_hook
-
-from actbench.moved import Aliases
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -53,8 +50,6 @@ _LATE = {
     "PretrainingModule": "actbench.training.trainer.pretraining",
     "try_activations": "actbench.trial.run",
 }
-
-sys.meta_path.insert(0, Aliases())
 
 Folder = str | Path | None  # that holds the runs; None: as for the commands, $ACTBENCH_RUNS or `runs`
 

@@ -20,6 +20,7 @@ from actbench.activations.custom.isolation import isolated
 from actbench.activations.spelling import formula_problem, is_formula, spelt_as
 from actbench.errors import BadInput, Problem, did_you_mean, nearest
 from actbench.files import user_path
+from actbench.legacy.module_paths import MOVED_TO
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
@@ -107,7 +108,7 @@ def get(name: str) -> type[Activation]:
         module, attribute = import_path
         if module in TORCH_ALIASES and library.find(attribute):
             raise BadInput(Problem(f"unknown activation '{name}'", hint=f"did you mean '{attribute.lower()}'?"))
-        return loading.from_module(module, attribute)
+        return loading.from_module(MOVED_TO.get(module, module), attribute)  # a stored study or swap may name it
     hint = did_you_mean(name, [*library.names(), *available()]) or nearest(name, available())
     if ":" in name or name.endswith(".py"):
         hint = loading.NAME_HINT

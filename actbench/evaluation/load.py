@@ -18,9 +18,9 @@ from actbench.data.tokens.tokenizer import encoder_specials, special_tokens
 from actbench.data.tokens.tokenizer import load as load_tokenizer
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.kinds import check_keeps_weights, check_pretrained
+from actbench.legacy.corrected import as_trained
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton
-from actbench.nn.corrected import as_trained
 from actbench.nn.gpt import Gpt, GptClassifier
 from actbench.nn.heads import Classifier, Spans
 from actbench.nn.init import initialize_head

@@ -5,11 +5,7 @@
 
 So the same command finds its finished run again, and a change that alters the result makes a new one. A setting at its
 default is left out, and a new setting therefore changes no name. tests/training/run_names.yaml pins names and defaults.
-The other names under which a stored run may be found are in compat.py. The dependence goes one way: the plans use
-compat.py and this file, and compat.py uses this file.
-
-The packages below this one cannot import it. So config/identity.py lists the keys of a recipe that count, and
-`Evaluation.folder` names a measurement after the run that it measures.
+legacy/compat.py has the other names under which a stored run may be found. It uses this file, and the plans use both.
 """
 
 from __future__ import annotations
@@ -67,7 +63,7 @@ def activation_tag(model: BertSection | GptSection) -> str:
 
 def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
     """Returns the `code_hash` of every slot whose activation does not ship with actbench."""
-    from actbench.nn.corrected import correction_tags  # it imports torch
+    from actbench.legacy.corrected import correction_tags  # it imports torch
 
     hashes = {}
     for slot, spec in placement(recipe.model).items():

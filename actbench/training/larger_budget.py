@@ -9,12 +9,12 @@ from actbench.config.identity import LEFT_OUT
 from actbench.config.placement import as_recorded
 from actbench.config.schema import BudgetSection, CheckpointSection
 from actbench.errors import BadInput
+from actbench.legacy.compat import has_wrong_mixture_weights, run_names, sibling_runs
 from actbench.messages import log
 from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
 from actbench.store.index import changes
 from actbench.training import checkpoint
-from actbench.training.compat import has_wrong_mixture_weights, run_names, sibling_runs
 from actbench.training.loop import budget_used
 from actbench.training.plan import Plan
 from actbench.training.results import describe_run

@@ -12,18 +12,18 @@ from actbench.data.corpus.builtin import how_to_restore
 from actbench.data.facts import SetFacts
 from actbench.data.tokens.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.tokens.packing import TokenData, ValidationSet
-from actbench.errors import BadInput, Problem, Say
-from actbench.messages import log, sent_to
+from actbench.errors import BadInput, Problem
+from actbench.legacy import compat
+from actbench.legacy.positions import with_stored_positions
+from actbench.messages import log
 from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
 from actbench.store.schema import DataRecord, HardwareRecord, ModelSize, Origin, RecipeRecord
-from actbench.training import compat
 from actbench.training.activation_checks import check_activations, check_copies
 from actbench.training.identity import code_hashes, name_prefix
 from actbench.training.lineage import first_sequence, sequences_read
 from actbench.training.parent_split import prepare_with_parent
-from actbench.training.positions import with_stored_positions
 from actbench.training.runtime.hardware import Hardware, choose
 from actbench.training.runtime.loggers import check_installed, enabled_loggers
 from actbench.training.zero_start import check_zero_start
@@ -122,17 +122,11 @@ class Plan:
         return self.tokens.facts["vocabulary_size"]
 
 
-def plan(recipe: Recipe, runs: Path, say: Say | None = None, *, shares_code: bool = False) -> Plan:
+def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
     """Prepares the tokens and everything else that is known before training. Raises BadInput where it cannot run.
 
-    `say` gets the messages instead of stderr. With `shares_code`, compiling pays however short the run is, because
-    other runs use the same code.
+    With `shares_code`, compiling pays however short the run is, because other runs use the same code.
     """
-    with sent_to(say):
-        return _plan(recipe, runs, shares_code)
-
-
-def _plan(recipe: Recipe, runs: Path, shares_code: bool) -> Plan:
     hardware = choose(recipe.hardware, recipe.model.d_model)
     if recipe.hardware.precision not in ("auto", hardware.precision):
         log.warning(f"this GPU has no {recipe.hardware.precision}, so {recipe.name} trains in {hardware.precision}")

@@ -193,6 +193,6 @@ def test_a_sweep_reads_each_finished_run_once_and_skips_a_damaged_one(install, t
     run = pretrain(plan(), resume=False)
     damaged = shutil.copytree(run.folder, run.folder.with_name(f"{run.id[:-8]}00000000"))
     (damaged / "run.json").write_text("")
-    monkeypatch.setattr("actbench.training.compat.Run", opened := mock.Mock(wraps=Run))
+    monkeypatch.setattr("actbench.legacy.compat.Run", opened := mock.Mock(wraps=Run))
     assert len({plan(f"optimizer.lr={lr}").folder for lr in (0.1, 0.2, 0.3)}) == 3
     assert opened.call_args_list.count(mock.call(run.folder)) == 1

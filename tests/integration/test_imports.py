@@ -8,17 +8,15 @@ import sys
 import tomllib
 from functools import cache
 from graphlib import TopologicalSorter
-from importlib import import_module
-from importlib.util import find_spec, resolve_name
+from importlib.util import resolve_name
 
 import pytest
 
-from actbench.moved import ALIASES
 from support import fake_runs
 from support.paths import ROOT
 
 LAYERS = [  # from the lowest
-    "moved", "errors", "messages", "files", "activations", "experiments", "config", "store", "nn", "data",
+    "errors", "messages", "files", "activations", "experiments", "config", "store", "nn", "data",
     "evaluation", "training", "analysis", "report", "bench", "study", "trial", "verdict", "cli",
 ]  # fmt: skip
 FORBIDDEN = {
@@ -26,7 +24,7 @@ FORBIDDEN = {
     "analysis": {"training", "nn", "data", "evaluation"},
     "report": {"training", "nn", "data", "evaluation"},
 }
-EXCEPTION = ["training", "compat"]  # which says what is outdated about a stored run, and imports no torch
+ANYWHERE = "legacy"  # it imports from any layer, and any layer from it
 HEAVY = {"lightning": {"training"}, "matplotlib": {"report", "trial"}, "typer": {"cli"}, "datasets": {"data", "bench"}}
 
 
@@ -51,11 +49,11 @@ def imports():
 
 
 def test_a_package_imports_only_from_those_below_it():
-    assert {layer for layer, _, _ in imports()} == set(LAYERS)
+    assert {layer for layer, _, _ in imports()} == {*LAYERS, ANYWHERE}
     for layer, place, (top, *below) in imports():
-        allowed = {*LAYERS[: LAYERS.index(layer) + 1], "__version__"}
-        if below[:2] != EXCEPTION:
-            allowed -= FORBIDDEN.get(layer, set())
+        if layer == ANYWHERE or below[:2] == ["training", "compat"]:
+            continue
+        allowed = {*LAYERS[: LAYERS.index(layer) + 1], ANYWHERE, "__version__"} - FORBIDDEN.get(layer, set())
         assert top != "actbench" or not below or below[0] in allowed, place
 
 
@@ -198,33 +196,10 @@ def test_activations_and_tables_can_be_imported_without_torch():
         subprocess.run([sys.executable, "-c", code], check=True)
 
 
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        ("activations.poly_norm", "activations.functions.poly_norm"),
-        ("activations.loading", "activations.custom.loading"),
-        ("study.found_muon", "experiments.found_muon"),
-        ("study.trial.request", "trial.request"),
-        ("report.trial.result", "trial.results.result"),
-        ("analysis.advice", "trial.results.evidence"),
-        ("data.glue", "data.tasks.glue"),
-        ("training.optimizer", "training.optimization.optimizer"),
-    ],
-)
-def test_a_module_that_moved_into_a_folder_keeps_its_import_path(old, new):
-    module = import_module(f"actbench.{old}")
-    assert module is import_module(f"actbench.{new}")
-    assert module.__spec__.name == f"actbench.{new}"
-    with pytest.raises(ModuleNotFoundError):
-        import_module(f"actbench.{old}_misspelt")
-
-
-def test_every_alias_has_its_module():
-    assert [new for new in ALIASES.values() if find_spec(new) is None] == []
-
-
 def test_what_names_a_run_knows_no_plan_not_even_as_a_type():
-    of_names = [name for _, place, name in imports() if re.match(r"actbench/training/(identity|compat)\.py", place)]
+    of_names = [
+        name for _, place, name in imports() if re.match(r"actbench/(training/identity|legacy/compat)\.py", place)
+    ]
     assert of_names and not any("plan" in name for name in of_names)
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from actbench.activations import canonical
 from actbench.evaluation.load import load
+from actbench.legacy.corrected import as_trained, correction_tags
 from actbench.nn.build import skeleton
-from actbench.nn.corrected import as_trained, correction_tags
 from actbench.nn.size import size
 from actbench.store import Run
 from actbench.training.block_notes import describe_blocks

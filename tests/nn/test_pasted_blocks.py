@@ -11,9 +11,9 @@ from actbench.config import load_recipe
 from actbench.config.placement import as_recorded
 from actbench.config.schema import OptimizerSection
 from actbench.errors import BadInput
+from actbench.legacy.corrected import as_trained
 from actbench.messages import sent_to
 from actbench.nn.build import build
-from actbench.nn.corrected import as_trained
 from actbench.training.activation_checks import check_activations
 from actbench.training.block_notes import describe_blocks
 from actbench.training.identity import code_hashes

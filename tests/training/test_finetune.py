@@ -19,10 +19,10 @@ from actbench.data.tasks.base import Example
 from actbench.errors import Interrupted, RunFailed
 from actbench.evaluation import text
 from actbench.evaluation.predict import encode_examples
+from actbench.legacy.compat import predates_clipping
 from actbench.messages import sent_to
 from actbench.store import Run, claim
 from actbench.study import open_study
-from actbench.training.compat import predates_clipping
 from actbench.training.finetuning import finetune as training
 from actbench.training.runtime import hardware
 from support import fake_runs

@@ -8,8 +8,8 @@ import torch
 
 from actbench.analysis.cohorts import cohorts
 from actbench.data.tokens.batches import TrainingStream
+from actbench.legacy.compat import corrected_faults, folder_of
 from actbench.store import Run
-from actbench.training.compat import corrected_faults, folder_of
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from actbench.training.warm_start import warm_start_recipe

@@ -16,9 +16,9 @@ from actbench.activations.validation import options_model
 from actbench.config import FinetuneSettings, SquadSettings, load_recipe
 from actbench.config.reading.resolve import read_chain, validate
 from actbench.config.shipped import shipped
+from actbench.legacy.compat import folder_of
 from actbench.store.index import flat
 from actbench.study import Study
-from actbench.training.compat import folder_of
 from actbench.training.finetuning.plan import FinetunePlan
 from actbench.trial.names import without_later_keys
 from actbench.trial.request import Trial

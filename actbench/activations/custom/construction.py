@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 from actbench.activations.arguments import AS_RELEASED, Surroundings, for_constructor, is_block, is_plain, with_width
 from actbench.activations.context import seeded, widen
-from actbench.activations.custom.blocks.released import released_arguments
 from actbench.activations.custom.blocks.sizing import sized_arguments
 from actbench.activations.custom.execution import constants_to_fp32, file_sets_dtype, working_folder
 from actbench.activations.custom.isolation import DTYPE, isolated
+from actbench.legacy.block_arguments import released_arguments
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation

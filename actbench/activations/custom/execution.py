@@ -18,6 +18,7 @@ from types import FrameType, ModuleType
 from typing import Any
 
 from actbench.activations.custom.isolation import DTYPE, as_script, is_installed, isolated
+from actbench.legacy.module_paths import with_current_import
 
 USER_MODULE = "actbench_user_activation_"
 COPY = re.compile(r"activation-[0-9a-f]{8}")  # a run's copy: a file of this name with .py, or a folder of files
@@ -98,7 +99,8 @@ def _execute(path: Path, folders: list[Path]) -> Execution:
         execution.changed = changed
         execution.read = read
         with as_script(path), _importing_from_project(execution):
-            code = compile(path.read_bytes(), str(path), "exec")  # an import loader might use stale bytecode
+            source = with_current_import(path.read_bytes())
+            code = compile(source, str(path), "exec")  # an import loader might use stale bytecode
             exec(code, vars(module))
     for users_module in execution.modules():
         vars(users_module).setdefault("print", _print_to_stderr)  # for the calls to come: stdout may be for JSON

@@ -26,14 +26,14 @@ from actbench.activations.custom.source_hash import definition_hash, file_hash
 from actbench.activations.options import SMALL_WIDTH
 from actbench.activations.registry import by_file, get, is_built_in, is_import_path, source_file, split_import_path
 from actbench.activations.validation import validate_options
-from actbench.moved import RECORDED_AS
+from actbench.legacy.module_paths import RECORDED_AS
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
 TAG = "+"  # follows the hash of the kept code in a `code_hash`, before each further thing that the result depends on
 FP32 = "fp32"
-CORRECTED, RESIZED = "corrected", "resized"  # see nn/corrected.py
+CORRECTED, RESIZED = "corrected", "resized"  # see legacy/corrected.py
 
 
 @dataclass(frozen=True)

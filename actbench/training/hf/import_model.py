@@ -30,6 +30,7 @@ from actbench.data.tokens.tokenizer import unusual_tokens
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, WEIGHTS
 from actbench.files import read_json
+from actbench.legacy.compat import names_by_identity, run_folder
 from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
@@ -39,7 +40,6 @@ from actbench.store.atomic import replacing
 from actbench.store.schema import ModelSize, Origin
 from actbench.store.writer import PlannedRun
 from actbench.training.activation_record import coefficients, sample_inputs, write_activations
-from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.hf.conversion import Weights
 from actbench.training.hf.pretrained import COPIES, Checkpoint, open_checkpoint
 from actbench.training.identity import Identity, import_identity

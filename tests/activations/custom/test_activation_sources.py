@@ -14,11 +14,11 @@ from actbench.activations.custom import source_hash
 from actbench.activations.custom.source_hash import definition_hash
 from actbench.config import load_recipe
 from actbench.evaluation.load import load, recipe_of
+from actbench.legacy.compat import recorded_code, single_file_hashes
 from actbench.nn.build import activation_slots
 from actbench.store import Run, RunWriter
 from actbench.store.archive import export, import_archive
 from actbench.training import plan
-from actbench.training.compat import recorded_code, single_file_hashes
 from support.commands import command
 from support.faults import flip_a_bit, refusal
 from support.pretraining import plan_run, train

@@ -6,7 +6,7 @@ from torch.nn import functional as F
 
 from actbench.activations import create, option_problems
 from actbench.activations.custom.check import check
-from actbench.nn.corrected import as_trained
+from actbench.legacy.corrected import as_trained
 from actbench.nn.width import widths
 from support.model_sections import act, gpt_section
 

@@ -9,10 +9,10 @@ from actbench.activations.cost import flops_per_element
 from actbench.activations.custom.check import check
 from actbench.activations.custom.source_hash import definition_hash
 from actbench.config import load_recipe
+from actbench.legacy.compat import names_by_identity, run_folder
 from actbench.messages import sent_to
 from actbench.nn.width import widths
 from actbench.training.activation_checks import check_activations
-from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.pretrain import pretrain
 from support.activation_values import EAGER_CHECKS
 from support.faults import refusal
@@ -287,7 +287,7 @@ def test_a_functions_flops_stay_since_stored_widths_are_derived_from_them(write)
 def test_an_edit_between_planning_and_training_is_refused(write, tiny_recipe):
     planned = plan_run(tiny_recipe("gpt"), "model.activation.name=plain.py:capped")
     write(PLAIN.replace("c=30", "c=31"), "plain.py")
-    assert "was edited after" in refusal(pretrain, planned, resume=False, say=print)
+    assert "was edited after" in refusal(pretrain, planned, resume=False)
 
 
 def test_a_random_constant_is_the_same_in_every_process(write):

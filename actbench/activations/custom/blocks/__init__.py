@@ -2,7 +2,7 @@
 
 It is loaded, checked and kept as an activation of width D, with the option `replaces_block`.
 
-    arguments.py   what its constructor receives; released.py has the rules by which stored runs were built
+    arguments.py   what its constructor receives
     sizing.py      observes which other arguments set its inner width, and gives them values
     blueprint.py   one call of the constructor, which the other files repeat and vary
     matrices.py    observes which parameters are the matrices of the built-in block

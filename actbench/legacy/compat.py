@@ -1,0 +1,318 @@
+"""Finds a planned run among the stored ones, also where an earlier release gave it another name.
+
+training/identity.py says what a new run is called. A stored run may have another name, for one of these reasons:
+
+- Its name hashes the whole file of a user's activation, or too little of it.
+- It saved its state more or less often. A name hashes `checkpoint.every_steps`, which changes no result.
+- It was trained on the built-in text of other package versions.
+- It is a fine-tuning whose name hashes settings without effect, or which did not clip its gradients.
+
+A stored run may also have the name, and yet be another run: it has kept other code, or it was trained with the mixture
+weights of another recipe. It is passed over, and the planned run gets a spare name.
+
+Analyses and reports ask here which stored runs a corrected fault affects, so this file must not import torch.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from actbench.activations import source_file
+from actbench.activations.custom.source_hash import definition_hash
+from actbench.activations.custom.sources import TAG
+from actbench.config import FinetuneSettings, Recipe
+from actbench.config.placement import path_in_run, placement, short_name, user_files
+from actbench.config.schema import CheckpointSection
+from actbench.errors import BadInput
+from actbench.store import Run, RunWriter
+from actbench.store.run import subfolders
+from actbench.training.identity import CodeHashes, Identity, code_hashes, name_prefix, pretraining_identity, run_name
+from actbench.training.lineage import first_sequence, sequences_read
+
+if TYPE_CHECKING:
+    from actbench.data.facts import SetFacts
+    from actbench.data.tokens.packing import TokenData
+
+
+def folder_of(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None = None
+) -> Path:
+    """Returns the folder of the recipe's run on these tokens. `code` takes the place of its `code_hashes`.
+
+    The built-in text depends on the packages installed when a machine first used it. So if there is no exact match, a
+    finished run that differs only in that text is accepted.
+    """
+    names = candidate_names(recipe, runs, tokens, set_facts, code)
+    wrong = with_wrong_mixture_weights(runs, names, tokens)
+    folder = run_folder(runs, [name for name in names if name not in wrong])
+    if not folder.exists():
+        for run in on_other_texts(recipe, runs, tokens, set_facts, code):
+            if run.status == "finished":
+                return run.folder
+    return folder
+
+
+def on_other_texts(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
+) -> Iterator[Run]:
+    """Yields the recipe's runs that were begun on the built-in text of other package versions."""
+    if recipe.corpus.source != "builtin" or recipe.tokenizer.file:
+        return
+    data_hashes = {stored.data_hash for stored in _hashed_by_runs(runs, name_prefix(recipe))}
+    for data_hash in sorted(data_hashes - {tokens.hash}):
+        for name in candidate_names(recipe, runs, replace(tokens, hash=data_hash), set_facts, code):
+            if (runs / name / "run.json").exists():
+                yield Run(runs / name)
+
+
+def run_folder(runs: Path, names: Sequence[str]) -> Path:
+    """Returns the folder of the first name that exists; where none does, that of the first name."""
+    for name in names:
+        if (runs / name).exists():
+            return runs / name
+    return runs / names[0]
+
+
+def names_by_identity(recipe: Recipe, identity: Identity, code: CodeHashes | None = None) -> list[str]:
+    """Returns the name of a new run, and then the name that hashes the whole file of a user's activation.
+
+    With `code`, there is the one name with these hashes.
+    """
+    if code:
+        return [run_name(recipe, identity, code)]
+    return [
+        run_name(recipe, identity, code_hashes(recipe)),
+        run_name(recipe, identity, code_hashes(recipe, whole_file=True)),
+    ]
+
+
+def run_names(
+    recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None = None
+) -> list[str]:
+    """Returns the names that the recipe's run on these tokens may have, that of a new run first.
+
+    A mixture also has spare names, in case a run with the wrong weights has taken its name.
+    """
+    identity = pretraining_identity(recipe, tokens.hash, set_facts)
+    names = names_by_identity(recipe, identity, code)
+    if "parts" in tokens.facts:
+        names += names_by_identity(recipe, identity | {"weights": "its own"}, code)
+    return names
+
+
+def candidate_names(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
+) -> list[str]:
+    """Returns the names under which the recipe's run may be stored, that of a new run first.
+
+    If none is taken, a stored run that differs only in how often it saves is this run, and the last name is its name.
+    """
+    names = _names_by_kept_code(recipe, runs, tokens, set_facts, code)
+    if any((runs / name).exists() for name in names):
+        return names
+    intervals = {stored.every_steps for stored in _hashed_by_runs(runs, name_prefix(recipe))}
+    for every_steps in sorted(intervals - {recipe.checkpoint.every_steps}):
+        as_stored = recipe.model_copy(update={"checkpoint": CheckpointSection(every_steps=every_steps)})
+        for name in _names_by_kept_code(as_stored, runs, tokens, set_facts, code):
+            # Without a state, it would start anew and record an interval that its name does not have.
+            if Run(runs / name).manifest is not None or RunWriter(runs / name).checkpoint.exists():
+                return [*names, name]
+    return names
+
+
+def _names_by_kept_code(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
+) -> list[str]:
+    """Returns the recipe's `run_names`, corrected by the code that the stored runs have kept.
+
+    A stored run's name may come from a hash that overlooked a statement. So a run that has kept this code is found
+    under that name, and one that has kept other code is passed over: a spare name takes the place of its name.
+    """
+    names = run_names(recipe, tokens, set_facts, code)
+    if not user_files(recipe):
+        return names
+    code = dict(code or code_hashes(recipe))
+    new_name, *earlier_names = names
+    spare_names = run_names(recipe, tokens, set_facts, code | {"name": "spare"})
+    names = [new_name, *spare_names, *earlier_names]
+
+    for name in (new_name, *sibling_runs(runs / new_name)):
+        with suppress(BadInput, KeyError):  # not begun, or damaged
+            run = Run(runs / name)
+            its_code = run.info["code"]
+            if name not in names:
+                differs_in_code_alone = its_code != code and name in run_names(recipe, tokens, set_facts, its_code)
+                if not differs_in_code_alone:
+                    continue
+            if recorded_code(run.recipe, its_code, run.folder) == code:
+                names.append(name)
+            else:
+                names = [other for other in names if other != name]
+    return names
+
+
+def single_file_hashes(recipe: Recipe) -> dict[str, str]:
+    """Returns the `code_hashes` of a stored run that has kept each activation's file, and nothing that this reads."""
+    hashes = code_hashes(recipe)
+    for slot, spec in placement(recipe.model).items():
+        if file := source_file(spec.name):
+            hashes[slot] = _rehashed(hashes[slot], file, spec.name)
+    return hashes
+
+
+def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict[str, str]:
+    """Returns a run's code hashes, recomputed from the copy of the code in its folder if that is a single file.
+
+    Earlier versions hashed more of the file, or less. The code is not executed.
+    """
+    hashes = dict(code)
+    for slot, spec in placement(recipe.model).items():
+        file = source_file(spec.name)
+        if file is None:
+            continue
+        is_single_file = path_in_run(file) == file.name
+        if is_single_file and (folder / file.name).is_file():
+            hashes[slot] = _rehashed(code.get(slot, ""), folder / file.name, spec.name)
+    return hashes
+
+
+def _rehashed(code: str, file: Path, name: str) -> str:
+    """Returns a code hash with the same tags, but for an activation that is this single file."""
+    _, *tags = code.split(TAG)
+    return TAG.join([definition_hash(file.read_bytes(), short_name(name)), *tags])
+
+
+def with_wrong_mixture_weights(runs: Path, names: Sequence[str], tokens: TokenData) -> set[str]:
+    """Returns those of the names whose stored run was trained with the mixture weights of another recipe."""
+    if "parts" not in tokens.facts:
+        return set()
+    begun = [name for name in names if (runs / name / "run.json").is_file()]
+    return {name for name in begun if has_wrong_mixture_weights(Run(runs / name))}
+
+
+def sibling_runs(folder: Path) -> list[str]:
+    """Returns the names of the other folders that differ from this run's only in the hash."""
+    names = runs_with_prefix(folder.parent, _prefix(folder.name))
+    return [name for name in names if name != folder.name]
+
+
+def runs_with_prefix(runs: Path, prefix: str) -> list[str]:
+    """Returns the names of the folders in `runs` that consist of this prefix and a hash."""
+    return _listing(runs).get(prefix, [])
+
+
+def _names_by_prefix(runs: Path) -> dict[str, list[str]]:
+    names: dict[str, list[str]] = {}
+    for name in subfolders(runs):
+        names.setdefault(_prefix(name), []).append(name)
+    return names
+
+
+_listing: Callable[[Path], dict[str, list[str]]] = _names_by_prefix
+
+
+@contextmanager
+def listing_once() -> Iterator[None]:
+    """Lists each runs folder only once within the block. Planning a study would otherwise list it for every run."""
+    global _listing
+    outer, _listing = _listing, cache(_listing)
+    try:
+        yield
+    finally:
+        _listing = outer
+
+
+def _prefix(name: str) -> str:
+    return name.rpartition("-")[0]
+
+
+class _Hashed(NamedTuple):
+    """What a stored run's name hashes, although a run that differs in it can be the same run."""
+
+    data_hash: str
+    every_steps: int  # between checkpoints
+
+
+def _hashed_by_runs(runs: Path, prefix: str) -> list[_Hashed]:
+    found = []
+    for name in runs_with_prefix(runs, prefix):
+        with suppress(BadInput, KeyError, ValueError):  # not begun, damaged, or of another version
+            found.append(_hashed_by(runs, name))
+    return found
+
+
+@cache  # a study asks for every run, and a run's name fixes both
+def _hashed_by(runs: Path, name: str) -> _Hashed:
+    info = Run(runs / name).info
+    saving = CheckpointSection.model_validate(info["recipe"].get("checkpoint", {}))
+    return _Hashed(str(info["data"]["hash"]), saving.every_steps)
+
+
+def finetuning_folder(runs: Path, name_without: Callable[[Collection[str]], str], unused: Collection[str]) -> Path:
+    """Returns the folder of a fine-tuning, whether or not it keeps its weights.
+
+    `name_without` gives its name with some settings left out. A stored run's name may hash the settings that are
+    `unused`. A new run's leaves them out.
+    """
+    with_unused_settings = runs / name_without(["keep_weights"])
+    if not unused or with_unused_settings.exists():
+        return with_unused_settings
+    return runs / name_without(["keep_weights", *unused])
+
+
+def turns_clipping_off(runs: Path, settings: FinetuneSettings) -> bool:
+    """Whether `clip_norm` is left to its default, and that is no clipping in this folder."""
+    return "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve())
+
+
+@cache  # a study calls this once per run
+def predates_clipping(runs: Path) -> bool:
+    """Whether the folder has fine-tunings of a version that did not clip by default.
+
+    Such a folder keeps the old default, so that its runs are still found and new ones can be paired with them.
+    """
+    for record in runs.glob("*-s*-s*/run.json"):
+        with suppress(BadInput, KeyError):  # damaged, or of another kind
+            if "accumulate" not in Run(record.parent).info["finetune"]:  # a setting that came with the new default
+                return True
+    return False
+
+
+def corrected_faults(run: Run) -> list[str]:
+    """Describes the since-fixed bugs that affected this run's pre-training."""
+    recipe = run.info["recipe"]
+    faults = []
+    if "start" not in recipe:  # these two are fixed in every version that records this key
+        experts = recipe["model"].get("moe")
+        if experts and experts.get("top_k", 1) > 1 and experts.get("router_z"):
+            faults.append("a z-loss not divided by top_k")
+        if recipe["model"].get("ffn_in_std") == "as_released":
+            faults.append("only some weights drawn as released")
+    if has_wrong_mixture_weights(run.pretraining):
+        faults.append("the mixture weights of another recipe")
+    if recipe.get("start") and _repeats_its_parent(run.pretraining):
+        faults.append("the batches of its parent")
+    return faults
+
+
+def _repeats_its_parent(run: Run) -> bool:
+    """Whether further training read the batches of an earlier training again, in their order."""
+    if run.kind != "pretrain" or first_sequence(run.recipe):
+        return False
+    return sequences_read(run.recipe, run.info["data"], run.folder.parent) > 0
+
+
+def has_wrong_mixture_weights(run: Run) -> bool:
+    """Whether a mixture was trained with the weights of the recipe that had filled the cache, and not with its own."""
+    if not run.info["data"].get("parts"):
+        return False
+    used_shares = [part["weight"] for part in run.info["data"]["parts"]]
+    weights = [part.weight for part in getattr(run.recipe.corpus, "parts", ())]
+    stated_shares = [weight / sum(weights) for weight in weights]
+    return not all(map(math.isclose, stated_shares, used_shares))
