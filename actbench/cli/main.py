@@ -1,7 +1,9 @@
 """The `actbench` command. Each subcommand has its own file and imports heavy dependencies lazily."""
 
+import atexit
 import contextlib
 import errno
+import gc
 import os
 import re
 import sys
@@ -190,6 +192,7 @@ def main() -> None:
     keep_freed_memory()
     keep_threads_within_quota()
     let_threads_sleep()
+    atexit.register(gc.freeze)  # or Python's last garbage collections spend a second on the objects of torch's modules
     group = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     try:
         with plain_output():

@@ -14,12 +14,13 @@ from actbench.config.schema import BertSection, GptSection
 from actbench.nn.dropout import Dropout
 from actbench.nn.kernels import Kernel, bidirectional_attention, causal_attention, chunk_length
 
-# On a CPU, a bf16 matmul is compiled for each new shape, which takes longer than a small matmul itself, and token
-# counts vary between batches. So the number of rows is rounded up to a multiple of ROWS, and T to a multiple of WIDTH.
+# On a CPU, oneDNN generates code for each new shape of a product (see matmul.py), and token counts vary between
+# batches. So the number of rows is rounded up to a multiple of ROWS, and T to a multiple of WIDTH.
 ROWS, WIDTH = 64, 8
-# From this length on, a CPU too is faster with the fused kernel than with a recency bias added to all scores.
-# A compiled step of ladder/3 is 1.12 times as fast on one core of an AMD EPYC.
-FUSED_LENGTH = 128
+# On a CPU, attention is written out as its formula below these lengths, and takes torch's fused kernel from them on.
+# That kernel saves the memory of the (T, T) weights, but it multiplies head by head, which is slow for short sequences:
+# at 128 tokens on Zen 5, its forward and backward passes take three to four times as long (docs/speed.md).
+FUSED_FROM_TRAINING, FUSED_FROM_INFERENCE = 1024, 256
 
 
 class Attention(nn.Module):
@@ -99,13 +100,7 @@ class Attention(nn.Module):
         allowed = None if documents is None else (documents[:, :, None] == documents[:, None, :]).tril()
         bias = recency_bias(self.n_heads, k.shape[2], k.device, self.n_copying) if self.prefers_recent else None
         causal = self.causal and allowed is None and bias is None  # each of the two hides the future itself
-        if self.dropout.active:
-            is_fused = self.fused_dropout
-        elif k.shape[2] >= FUSED_LENGTH and (self.prefers_recent or not self.training):
-            is_fused = True  # it does not keep each head's (T, T) weights for the backward pass
-        else:  # the fused kernel's backward pass is slower on a CPU
-            is_fused = q.is_cuda or not torch.is_grad_enabled()
-        if is_fused:
+        if self._takes_fused_kernel(k):
             mask = None if allowed is None else allowed[:, None]
             if last is not None:
                 mask = _real_keys(last, k.shape[0], k.shape[2])[:, None, None]
@@ -118,6 +113,13 @@ class Attention(nn.Module):
             weights = self._weights(q @ k.transpose(-1, -2), causal, allowed, last, bias)
             y = self.dropout(weights.to(v.dtype), first).view(*q.shape[:3], -1) @ v
         return y.transpose(1, 2).flatten(2)
+
+    def _takes_fused_kernel(self, k: Tensor) -> bool:
+        """Whether torch's kernel computes attention, given the keys (B, H, T, C)."""
+        if self.dropout.active:
+            return self.fused_dropout
+        shortest = FUSED_FROM_TRAINING if torch.is_grad_enabled() else FUSED_FROM_INFERENCE
+        return k.is_cuda or k.shape[2] >= shortest
 
     def _with_copying_heads(self, q: Tensor, k: Tensor, documents: Tensor | None) -> tuple[Tensor, Tensor]:
         """Rotates the ordinary heads' queries and keys (B, H, T, C), and moves the copying heads' keys one token on.
@@ -242,8 +244,11 @@ class Rotary(nn.Module):
 
     def __init__(self, d_head: int, length: int, theta: float):
         super().__init__()
-        self.frequency = theta ** (-torch.arange(0, d_head, 2, dtype=torch.float64) / d_head)  # (C/2,), fastest first
-        angle = torch.outer(torch.arange(length, dtype=torch.float64), self.frequency)  # (T, C/2)
+        # On the CPU even while a model is only being counted: arithmetic on the meta device imports the compiler.
+        positions = torch.arange(length, dtype=torch.float64, device="cpu")
+        channels = torch.arange(0, d_head, 2, dtype=torch.float64, device="cpu")
+        self.frequency = theta ** (-channels / d_head)  # (C/2,), fastest first
+        angle = torch.outer(positions, self.frequency)  # (T, C/2)
         cos, sin = angle.cos().float(), angle.sin().float()
         self.register_buffer("cos", torch.cat((cos, cos), dim=-1), persistent=False)  # (T, C)
         self.register_buffer("sin", torch.cat((-sin, sin), dim=-1), persistent=False)

@@ -13,6 +13,7 @@ from typing import Any
 import torch
 
 MAX_ERROR = 1e-4  # of the test product against float64. fp32 is off by about 1e-5 there, and bf16 by 0.1
+_SETTINGS: Any = torch.backends.mkldnn.matmul  # type: ignore[attr-defined]
 
 
 @contextmanager
@@ -26,6 +27,13 @@ def fastest_fp32_matmul() -> Iterator[None]:
             yield
     else:
         yield
+
+
+def compiles_each_shape(x: torch.Tensor) -> bool:
+    """Whether oneDNN multiplies this matrix. It generates code for each new shape, which outlasts a small product."""
+    if x.device.type != "cpu":
+        return False
+    return x.dtype == torch.bfloat16 or _SETTINGS.fp32_precision == "bf16"
 
 
 def cpu_has(capability: str) -> bool:
@@ -51,10 +59,9 @@ def _onednn_keeps_fp32() -> bool:
 
 @contextmanager
 def _onednn() -> Iterator[None]:
-    settings: Any = torch.backends.mkldnn.matmul  # type: ignore[attr-defined]
-    before = settings.fp32_precision
-    settings.fp32_precision = "bf16"
+    before = _SETTINGS.fp32_precision
+    _SETTINGS.fp32_precision = "bf16"
     try:
         yield
     finally:
-        settings.fp32_precision = before
+        _SETTINGS.fp32_precision = before

@@ -9,6 +9,7 @@ from typing import Any
 
 import torch
 from torch import nn
+from torch.overrides import TorchFunctionMode
 
 from actbench.config.placement import has_custom_block, placement
 from actbench.config.schema import BertSection, GptSection
@@ -40,7 +41,7 @@ def with_gelu(config: BertSection | GptSection) -> BertSection | GptSection:
 @functools.lru_cache  # a study calls this for every run
 def _counted(config: BertSection | GptSection, vocab_size: int, length: int, classes: Any) -> dict[str, Any]:
     gelu = with_gelu(config)
-    with torch.device("meta"):
+    with torch.device("meta"), _WithoutInitialization():
         model = skeleton(config, vocab_size, length)
         gelu_model = skeleton(gelu, vocab_size, length)
     parameters = count_of(model)
@@ -63,6 +64,16 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
             facts["d_ff"] = ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths
         facts["ffn_flops_ratio_to_gelu"] = _ffn_flops(config, model) / _ffn_flops(gelu, gelu_model)
     return facts
+
+
+class _WithoutInitialization(TorchFunctionMode):
+    """Skips the functions of `nn.init`. On the meta device they do nothing but import the compiler, for a second."""
+
+    def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        if getattr(function, "__module__", None) == nn.init.__name__:
+            return args[0] if args else kwargs["tensor"]
+        return function(*args, **kwargs)
 
 
 def count_of(model: nn.Module) -> int:

@@ -12,7 +12,6 @@ The calls for *whitening* do nothing unless a recipe asks for it, or swaps an ac
 rescale the steps of that activation's coefficients: see activations/whitening.py.
 """
 
-import importlib
 import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -149,10 +148,3 @@ class RecipeModule(pl.LightningModule):
     @cached_property
     def _clipped_together(self) -> list[list[nn.Parameter]]:
         return clipped_together(self.model, self.recipe.optimizer)
-
-
-def __getattr__(name: str) -> Any:
-    """Users' scripts and pickles name `TrainingModule` by this file."""
-    if name != "TrainingModule":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return importlib.import_module("actbench.training.trainer.module").TrainingModule

@@ -20,10 +20,10 @@ from actbench.activations.registry import is_built_in
 from actbench.config import Recipe
 from actbench.config.placement import placement, short_name
 from actbench.data.tokens.batches import Batch
-from actbench.errors import BadInput, Diverged, Leaked, Problem, Say, redraws
+from actbench.errors import BadInput, Diverged, Leaked, Problem, redraws
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import accuracy, likelihood
-from actbench.messages import log, muted, sent_to
+from actbench.messages import log, muted
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
@@ -54,18 +54,18 @@ MIN_SECONDS = 1e-6  # a time below this is rounding, and gives no speed
 MAX_EXPONENT = 700  # exp overflows a little above this
 
 
-def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
+def pretrain(planned: Plan, *, resume: bool) -> Run:
     """Trains the planned run, unless it is finished; in several processes if its recipe asks for them.
 
     Raises BadInput if the model does not fit into memory, or if the run was begun and `resume` is not set. Raises
     Diverged if the loss stops being finite, Leaked if a GPT sees later tokens, and Interrupted after a signal, with the
-    state saved. `say` gets the messages from before training. Progress goes to the logger.
+    state saved. Progress goes to the logger.
     """
     folder = planned.folder
     hardware = planned.hardware
     is_worker = hardware.processes > 1 and bool(launch_variables(hardware))
     if Run(folder).manifest is not None and not is_worker:
-        return _finished(folder, say)
+        return _finished(folder)
     if planned.code not in (None, code_hashes(planned.recipe)):
         raise BadInput(Problem(f"the activation's code was edited after {folder.name} was planned", hint="start again"))
     check_model_fits(planned.recipe, hardware, planned.model["parameters"])
@@ -75,10 +75,9 @@ def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
     planned = _as_started(planned)
     with connected(planned.recipe, planned.hardware) as (fabric, world), hardware.algorithms(), ExitStack() as lock:
         if not world.on_rank_zero(lambda: _claim(planned, resume, lock)):
-            return _finished(folder, say) if world.is_rank_zero else Run(folder)
+            return _finished(folder) if world.is_rank_zero else Run(folder)
         if hardware.device == "cpu" and not has_compiler("cpu") and world.is_rank_zero:
-            with sent_to(say):
-                log.info(NO_COMPILER)
+            log.info(NO_COMPILER)
         writer = RunWriter(folder)
         Pretraining(planned, writer, fabric, world).train(checkpoint.read(writer))
     return Run(folder)
@@ -110,9 +109,8 @@ def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
     return True
 
 
-def _finished(folder: Path, say: Say | None) -> Run:
-    with sent_to(say):
-        log.info(f"{folder.name} is finished already: nothing to do")
+def _finished(folder: Path) -> Run:
+    log.info(f"{folder.name} is finished already: nothing to do")
     return Run(folder)
 
 

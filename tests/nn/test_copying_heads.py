@@ -24,7 +24,8 @@ def decoder(*changes):
 
 
 @pytest.mark.parametrize("is_fused", [False, True])
-def test_a_new_copying_head_looks_at_what_followed_its_token_however_long_ago(is_fused):
+def test_a_new_copying_head_looks_at_what_followed_its_token_however_long_ago(monkeypatch, is_fused):
+    monkeypatch.setattr("actbench.nn.attention.FUSED_FROM_INFERENCE", 1)
     model = decoder()
     attention = model.layers[0].attention
     H, C = attention.n_heads, attention.d_head

@@ -6,6 +6,7 @@ import pytest
 import torch
 
 from actbench.nn import matmul
+from actbench.nn.moe import experts
 from actbench.training.runtime.hardware import Hardware
 
 ZEN_5 = {"sse4a", "avx512_bf16"}
@@ -62,3 +63,12 @@ def test_products_on_this_processor_are_as_accurate_as_fp32():
     with matmul.fastest_fp32_matmul():
         product = torch.nn.functional.linear(inputs, weight)
     torch.testing.assert_close(product.double(), inputs.double() @ weight.double().T, rtol=0, atol=1e-4)
+
+
+@pytest.mark.parametrize(("capabilities", "lengths"), [(ZEN_5, [64, 128]), (set(), [30, 98])])
+def test_experts_multiply_few_different_shapes_with_onednn(monkeypatch, capabilities, lengths):
+    monkeypatch.setattr(matmul, "cpu_has", capabilities.__contains__)
+    monkeypatch.setattr(matmul, "MAX_ERROR", float("inf"))
+    with matmul.fastest_fp32_matmul():
+        groups = list(experts._groups(torch.empty(128, 8), torch.tensor([30, 128])))
+    assert [multiplied.stop - multiplied.start for _, multiplied, _ in groups] == lengths

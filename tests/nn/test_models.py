@@ -82,6 +82,19 @@ def test_selected_positions_have_the_states_that_they_have_among_all(placement, 
         assert_same(model.encode(ids(), None, mask, at), model.encode(ids(), None, mask)[rows, at], model)
 
 
+@pytest.mark.parametrize("family", ["bert", "gpt"])
+def test_the_fused_kernel_of_long_sequences_computes_the_formula(monkeypatch, family):
+    real = torch.arange(17) < torch.tensor([[17], [9], [12]])
+    if family == "bert":
+        model, inputs = randomized(Bert(bert_section(), VOCABULARY, LENGTH)), (ids(), None, real)
+    else:
+        model, inputs = randomized(Gpt(gpt_section(), VOCABULARY, LENGTH)), (ids(),)
+    written_out = model.encode(*inputs)
+    monkeypatch.setattr("actbench.nn.attention.FUSED_FROM_TRAINING", 17)
+    monkeypatch.delattr("actbench.nn.attention.Attention._weights")
+    assert_same(model.encode(*inputs), written_out, model)
+
+
 def test_the_last_block_and_the_head_see_the_masked_positions_and_no_others():
     model, tokens = randomized(Bert(bert_section(), VOCABULARY, LENGTH)), ids()
     masked, targets = torch.tensor([[3, 16], [0, 5], [6, 16]]), torch.tensor([[5, 6], [7, 8], [9, 5]])

@@ -20,7 +20,8 @@ def decoder(*changes):
 
 
 @pytest.mark.parametrize("is_fused", [False, True])
-def test_each_head_forgets_half_as_fast_as_the_one_before(is_fused):
+def test_each_head_forgets_half_as_fast_as_the_one_before(monkeypatch, is_fused):
+    monkeypatch.setattr("actbench.nn.attention.FUSED_FROM_INFERENCE", 1)
     queries_and_keys = torch.zeros(1, 3, 128)
     values = torch.eye(3, 16).repeat(1, 4)[None]  # so a head's output is its attention probabilities
     with torch.set_grad_enabled(not is_fused):
@@ -32,7 +33,8 @@ def test_each_head_forgets_half_as_fast_as_the_one_before(is_fused):
 
 
 @pytest.mark.parametrize("documents", [None, torch.tensor([[0] * 5 + [1] * 7, [0] * 12])])
-def test_the_fused_kernel_agrees_with_the_plain_one(documents):
+def test_the_fused_kernel_agrees_with_the_plain_one(monkeypatch, documents):
+    monkeypatch.setattr("actbench.nn.attention.FUSED_FROM_INFERENCE", 1)
     model = decoder("model.n_kv_heads=2")
     plain = model.logits(TOKENS, documents)
     with torch.no_grad():
@@ -72,6 +74,6 @@ def test_long_sequences_get_the_same_gradients_from_the_fused_kernel(monkeypatch
         return model.layers[0].attention.qkv.weight.grad
 
     plain = gradient()
-    monkeypatch.setattr("actbench.nn.attention.FUSED_LENGTH", 8)
+    monkeypatch.setattr("actbench.nn.attention.FUSED_FROM_TRAINING", 8)
     monkeypatch.delattr("actbench.nn.attention.Attention._weights")
     torch.testing.assert_close(gradient(), plain)

@@ -17,7 +17,7 @@ from unittest.mock import Mock
 import pytest
 import torch
 
-from actbench.errors import Interrupted, silent
+from actbench.errors import Interrupted
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import likelihood
 from actbench.messages import sent_to
@@ -56,7 +56,7 @@ def planned(tiny_recipe, tmp_path, monkeypatch):
 @pytest.fixture
 def train(planned):
     """Trains the planned run to its end, or resumes it."""
-    return lambda *family, **sections: pretrain.pretrain(planned(*family, **sections), resume=True, say=silent)
+    return lambda *family, **sections: pretrain.pretrain(planned(*family, **sections), resume=True)
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ def stop(planned, monkeypatch):
         with monkeypatch.context() as patched, pytest.raises(Interrupted, match=f"at step {step}; --resume"):
             patched.setattr(pretrain.Pretraining, "micro_batches", stopping_batches)
             patched.setattr(pretrain, "likelihood", stopping_likelihood if validating else likelihood)
-            pretrain.pretrain(plan, resume=True, say=silent)
+            pretrain.pretrain(plan, resume=True)
         return Run(plan.folder)
 
     return run
@@ -107,7 +107,7 @@ def rows(run, kind):
 def test_a_stopped_run_resumes_to_the_same_bits(planned, stop, resumes_exactly, family, sections):
     """With dropout and unlogged losses; stopped by the first release, before a validation, and during one."""
     writer = RunWriter(stop(2, family, **sections).folder)
-    assert "continue with --resume" in refusal(pretrain.pretrain, planned(family, **sections), resume=False, say=silent)
+    assert "continue with --resume" in refusal(pretrain.pretrain, planned(family, **sections), resume=False)
     torch.save(as_trainer_saved(torch.load(writer.checkpoint)), writer.checkpoint)
     stop(3, family, **sections)
     assert not rows(stop(3, family, validating=True, **sections), "validation"), "a long validation is not waited for"
@@ -147,7 +147,7 @@ def test_a_run_does_not_resume_from_a_damaged_file_or_in_another_precision(plann
     (tmp_path / "own.py").write_text(CURVE.format(start=1.0))
     model = {"activation": {"name": "own.py:Curve"}}
     writer, plan = RunWriter(stop(2, model=model).folder), planned(model=model)
-    resume = partial(pretrain.pretrain, resume=True, say=silent)
+    resume = partial(pretrain.pretrain, resume=True)
     for name in ("checkpoints/last.ckpt", "metrics.jsonl", "tokenizer.json", "recipe.yaml", "run.json", "activ*.py"):
         (path,) = writer.folder.glob(name)
         content = path.read_bytes()

@@ -20,6 +20,7 @@ from actbench.config.model import MoeSection
 from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec
 from actbench.nn.attention import ROWS
+from actbench.nn.matmul import compiles_each_shape
 from actbench.nn.moe.router import Router
 from actbench.nn.recompute import activate
 
@@ -188,10 +189,10 @@ grouped_linear.register_autograd(_backward, setup_context=_save_inputs)
 def _groups(x: Tensor, ends: Tensor) -> Iterator[tuple[slice, slice, int]]:
     """Yields, per expert, its rows of x (R, I), a wider range to multiply, and the offset of its rows in that range.
 
-    On a CPU, a bf16 matmul is compiled for each new shape, which takes longer than a small matmul itself. In that case
-    the range is extended into neighbouring rows until its length is a multiple of ROWS.
+    Where each new shape of a product is costly, the range is extended into neighbouring rows until its length is a
+    multiple of ROWS.
     """
-    multiple = ROWS if x.device.type == "cpu" and x.dtype == torch.bfloat16 else 1
+    multiple = ROWS if compiles_each_shape(x) else 1
     for begin, end in pairwise([0, *ends.tolist()]):
         length = min(-(-(end - begin) // multiple) * multiple, len(x))
         first = min(begin, len(x) - length)

@@ -77,7 +77,6 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
         learnable[slot] = [p for p in activation.parameters() if p.requires_grad]
         if setting.frozen or setting.unfreeze_after:
             activation.requires_grad_(False)
-            vars(activation)["is_frozen_by_recipe"] = True  # so a swapped one gets no warning
         if setting.frozen or not learnable[slot]:
             continue
         resolved = _resolved(activation, setting, section)

@@ -12,7 +12,6 @@ import torch
 from torch.nn import functional as F
 
 from actbench.activations.functions import rational
-from actbench.errors import silent
 from actbench.nn.loss import CrossEntropy
 from actbench.store import Run
 from actbench.training.pretrain import pretrain
@@ -164,7 +163,7 @@ def test_other_random_numbers_are_no_fault_and_hide_none(tiny_recipe, tmp_path, 
 
 def train_with_a_compiler(recipe, factor):
     with compiler(factor):
-        pretrain(plan_run(recipe), resume=True, say=silent)
+        pretrain(plan_run(recipe), resume=True)
 
 
 @pytest.mark.slow
