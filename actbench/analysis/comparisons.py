@@ -17,7 +17,7 @@ from actbench.analysis.findings import compare as compare_observations
 from actbench.analysis.from_runs import Tuned, failures_in, observations_of, tuned_by
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
-from actbench.analysis.observations import Obstacle
+from actbench.analysis.observations import Observation, Obstacle
 from actbench.analysis.observations import sizes_differ as sizes_differ
 from actbench.analysis.quantities import MAIN, Quantity, main_quantity, values_of
 from actbench.analysis.statistics import Difference, Spread, paired_difference, spread, t_test
@@ -234,7 +234,7 @@ def _answer(family: Family, comparisons: Sequence[Comparison], tuned: Tuned = ()
             labels = each.variant.label, each.partner.label
             questions[each] = Question(*labels, each.cohort, family.family_of(each), _obstacle(each))
     failures = failures_in(family.cohorts)
-    observations = []
+    observations: list[Observation] = []
     for cohort in dict.fromkeys(each.cohort for each in questions):
         observations += observations_of(cohort, failures, tuned)
     findings = compare_observations(observations, list(questions.values()), Policy(margin=family.margin))
@@ -347,7 +347,7 @@ def compare_finetuning_seeds(family: Family) -> list[Comparison]:
     so they are excluded from significance tests.
     """
     tuned = [comparison for comparison in family.all if "finetune" in comparison.variant.first.info]
-    comparisons = []
+    comparisons: list[Comparison] = []
     for group in grouped(tuned, lambda comparison: comparison.cohort.name).values():
         variants = [variant for comparison in group for variant in comparison.cohort.variants]
         pretraining_seeds = {run.seed for variant in variants for run in variant.runs.values()}

@@ -58,7 +58,7 @@ def _value(variant: Variant, task: str, run: Run, quantity: Quantity) -> float:
 
 def _failed(variant: Variant, failures: Failures) -> list[Run]:
     """If a pre-training has diverged, the fine-tunings and evaluations of the other seeds are survivors too."""
-    failed = {}
+    failed: dict[str, Run] = {}
     for run in variant.runs.values():
         for ancestor in (run.id, run.info.get("parent", ""), run.pretraining.id):
             failed |= {each.id: each for each in failures.get(ancestor, ())}
