@@ -198,7 +198,7 @@ def _task_names(text: str, known: list[str], groups: Mapping[str, Sequence[str]]
 def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
     """Checks the options before it loads the tasks' data, fine-tunes, and prints the scores.
 
-    `task_keys` specifies the tasks and their data, with the keys of a study's follow-up.
+    `task_keys` specifies the tasks and their data, with the keys of a study's downstream job.
     """
     from actbench.analysis.aggregates import FinetuneResult, mean_over_tasks
     from actbench.analysis.cohorts import grouped
@@ -246,7 +246,7 @@ def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
 
 
 def _follow_up(options: FinetuneOptions, task_keys: dict[str, Any]) -> AnyFinetuning:
-    """Converts the options to a study's follow-up. --set overrides the dedicated options."""
+    """Converts the options to a study's downstream job. --set overrides the dedicated options."""
     from actbench.config import FinetuneSettings, SquadSettings
     from actbench.config.finetuning import FinetuneGrid, SquadGrid, read_grid
     from actbench.config.reading.resolve import apply_overrides, validate

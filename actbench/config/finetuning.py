@@ -36,7 +36,7 @@ RANDOM_BIAS = re.compile(r"random-bias:([1-9][0-9]{0,17})")
 EXAMPLE = "random-bias:117"  # as in RAFT's code
 SWAP_SETTINGS = ("activation_whiten", "activation_clip_apart")  # on by default where the activation was swapped in
 COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay", *SWAP_SETTINGS)  # matter where coefficients learn
-WHITENED_LR = 1e-3  # the default rate of whitened coefficients
+WHITENED_LR = 1e-3  # the default learning rate of whitened coefficients
 UNCLIPPED = {"clip_norm": None}  # the value for runs whose record lacks this setting
 
 
@@ -81,7 +81,8 @@ class FinetuneSettings(Section):
     """tokens; at most as many as the model was pre-trained on, or as its recipe's `finetuning.length`. For a
     table with longer rows, that maximum takes the place of this default"""
     lr: PositiveFloat = 5e-5
-    """peak learning rate of the weights; the recipe's `finetuning.lr` takes the place of this default"""
+    """peak learning rate of the weights. A GPT has [another default](tasks.md#a-gpt), and the recipe's `finetuning.lr`
+    takes the place of either"""
     activation_lr: PositiveFloat | None = None
     """of the activations' coefficients; null: 1e-3 if they are whitened, else `lr` times the activation's own
     multiplier, mostly 1"""
@@ -89,7 +90,7 @@ class FinetuneSettings(Section):
     """trains the coefficients in [whitened coordinates](recipes.md#whitening-and-clipping-apart); null: if the
     activation was swapped into a trained model"""
     activation_clip_apart: bool | None = None
-    """clips their gradient by its own norm, apart from the weights'; null: if the activation was swapped in"""
+    """clips their gradient separately from the weights'; null: if the activation was swapped in"""
     weight_decay: NonNegativeFloat = 0.1
     """of matrices"""
     activation_weight_decay: NonNegativeFloat | None = None
@@ -120,7 +121,7 @@ class FinetuneSettings(Section):
 
 
 def with_swap_defaults(settings: S, *, swapped: bool, coefficients_learn: bool) -> S:
-    """Decides the SWAP_SETTINGS, and the rate of whitened coefficients. A setting that would do nothing is off."""
+    """Decides the SWAP_SETTINGS, and whitened coefficients' learning rate. A setting without effect is off."""
     whiten = swapped if settings.activation_whiten is None else settings.activation_whiten
     clip_apart = swapped if settings.activation_clip_apart is None else settings.activation_clip_apart
     changes: dict[str, Any] = {
@@ -133,7 +134,7 @@ def with_swap_defaults(settings: S, *, swapped: bool, coefficients_learn: bool) 
 
 
 class SquadSettings(FinetuneSettings):
-    """How a pre-trained BERT is fine-tuned on SQuAD: rates and epochs are RAFT's, windows and answers BERT's."""
+    """How a pre-trained BERT is fine-tuned on SQuAD: learning rates and epochs are RAFT's, windows are BERT's."""
 
     length: Annotated[Integer, Field(ge=16)] = 384
     """tokens of a window; a longer text is read in several"""

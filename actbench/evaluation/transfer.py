@@ -14,6 +14,7 @@ from actbench.data.tasks import squad
 from actbench.data.tasks.base import AnyExample, digest, file_facts
 from actbench.data.tasks.encoding import EncodedExamples
 from actbench.data.tasks.glue import NLI, SUBMITTED, load_tests, read_nli
+from actbench.data.tasks.overlap import TRAINED_ROWS, count_trained
 from actbench.data.tasks.table import labels_of, read_labelled, read_unlabelled
 from actbench.errors import BadInput, Problem, RunFailed, nearest
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
@@ -83,6 +84,8 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
             raise BadInput(Problem("no question has an answer to score", str(file)))
         log.info(f"{file.name}: {facts['without_answer']:,} questions have no answer, and are not scored")
         facts = {**facts, "rows": len(examples), "examples_sha256": digest(examples)}
+    if TRAINED_ROWS in parent.file_hashes:  # runs of earlier releases lack it
+        facts = {**facts, "trained_rows": count_trained(examples, parent.file(TRAINED_ROWS))}
     task = replace(learned, name=f"{learned.name} to {test}")
 
     def measure(model: Any) -> Result:

@@ -69,7 +69,7 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
         start_copying_heads(model)
 
 
-def initialize_head(head: nn.Module, config: BertSection, seed: int) -> None:
+def initialize_head(head: nn.Module, config: BertSection | GptSection, seed: int) -> None:
     """Initialises the new head of a fine-tuning: normal(init_std), keyed by its seed."""
     initialize(head, config.model_copy(update={"norm_placement": "post"}), seed)
 

@@ -1,4 +1,4 @@
-"""A study's follow-ups to each pre-trained run: fine-tuning, evaluation on a text or on tasks, and analysis."""
+"""A study's downstream jobs for each pre-trained run: fine-tuning, evaluation on a text or on tasks, and analysis."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class TransferTest(Section):
 
 
 class BaseFollowUp(Section):
-    """What a study asks of every kind of follow-up."""
+    """What a study asks of every kind of job."""
 
     @property
     def task_names(self) -> list[str]:
@@ -249,7 +249,7 @@ class ZeroShotFollowUp(BaseFollowUp):
 
 
 def _kind(data: Any) -> str | None:
-    """The kind of follow-up that a mapping describes, by its keys."""
+    """The kind of job that a mapping describes, by its keys."""
     section = dict(data) if isinstance(data, dict | Section) else {}
     if section.get("finetune") == TABLE:
         return "own-table"
@@ -277,7 +277,7 @@ FollowUp = Annotated[
 
 
 def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[FinetunePlan | Evaluation]:
-    """Plans a follow-up's runs for a finished parent. Raises BadInput when its data cannot be read.
+    """Plans a downstream job's runs for a finished parent. Raises BadInput when its data cannot be read.
 
     Tests of a fine-tuned run are planned once that run is finished.
     """
@@ -297,7 +297,7 @@ def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[Fin
 
 
 def plan_tuned_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> list[FinetunePlan]:
-    """Plans the fine-tunings of a follow-up, without its tests. Raises BadInput as `plan_finetuning` does."""
+    """Plans the fine-tunings of a downstream job, without its tests. Raises BadInput as `plan_finetuning` does."""
     tasks, seeds = _load_tasks(follow_up, recipe_of(parent)), follow_up.seeds_for(parent.seed)
     settings = follow_up.settings.model_copy(update={"keep_weights": follow_up.keeps_weights})
     return plan_finetuning(parent, tasks, seeds, settings, runs, follow_up.grid)
@@ -312,7 +312,7 @@ class ExpectedRun(NamedTuple):
 
 
 def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
-    """Returns every run that a follow-up creates for a model pre-trained by `recipe`.
+    """Returns every run that a downstream job creates for a model pre-trained by `recipe`.
 
     Empty if it is skipped, or if it needs coefficients to tune and the model has none.
     """
@@ -338,16 +338,18 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
 
 
 def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
-    """Raises BadInput when data are missing that the follow-up needs for a model pre-trained by `recipe`."""
+    """Raises BadInput when data are missing that the job needs for a model pre-trained by `recipe`."""
     analysis = follow_up.analyze if isinstance(follow_up, AnalyzeFollowUp) else None
     if analysis in ("rank", "activity", "units") and not recipe.model.has_feed_forward:
-        raise BadInput(Problem(NO_FEED_FORWARD, hint="leave the follow-up out"))
+        raise BadInput(Problem(NO_FEED_FORWARD, hint="remove it from follow_ups"))
     if analysis in ("activity", "units") and has_custom_block(recipe.model):
-        raise BadInput(Problem("a whole block has no activation to measure", hint="leave the follow-up out"))
+        raise BadInput(Problem("a whole block has no activation to measure", hint="remove it from follow_ups"))
     if analysis == "rank":
         return  # it reads no text
     if recipe.corpus.source == "recall":
-        raise BadInput(Problem("a model of associative recall cannot read a text", hint="leave the follow-up out"))
+        raise BadInput(
+            Problem("a model of associative recall cannot read a text", hint="remove it from follow_ups")
+        )
     if isinstance(follow_up, FinetuneFollowUp):
         tasks = _load_tasks(follow_up, recipe)
         check_request(tasks, follow_up.settings, recipe.model)

@@ -207,6 +207,7 @@ def test_predictions_tests_and_exports_keep_the_labels(bert, tmp_path, labels):
     assert "-notes-all-s0-" in run.id and "scored on 12 rows held out from the table" in done.stderr
     tested = command("eval", "transfer", run.folder, "--task", "table", "--data", table, "--runs", runs, "--json")
     assert json.loads(tested.stdout)["results"][0]["headline"]["value"] > 0.9
+    assert json.loads(tested.stdout)["results"][0]["trained_rows"] == result["train_examples"] == 36
 
     texts = [f"{word} 3" for word in WORDS.values()]
     (tmp_path / "new.csv").write_text("\n".join(["note", *texts]))

@@ -20,6 +20,7 @@ from actbench.nn.build import build
 from actbench.nn.gpt import GptClassifier
 from actbench.nn.heads import Classifier
 from actbench.store import Run
+from actbench.training.finetuning.plan import plan_finetuning
 from actbench.training.hf.export_model import export_model
 from support.checkpoints import imported, reference, save
 from support.commands import command
@@ -118,6 +119,18 @@ def test_an_exported_classifier_gives_the_same_logits_for_texts_and_pairs(tmp_pa
         ours = predict(load_any(run), encode_examples(run, settings_of(run), examples))
         theirs = classify.model(**classify.tokenizer(firsts, seconds, padding=True, return_tensors="pt")).logits
         np.testing.assert_allclose(np.stack(ours), theirs.detach(), rtol=1e-4, atol=1e-5)
+
+
+def test_the_default_learning_rate_falls_with_the_width_and_is_low_for_a_published_gpt(decoder, tmp_path, corpus_file):
+    def lr(parent, **settings):
+        return plan_finetuning(parent, [toy_data()], [0], FinetuneSettings(**settings), tmp_path)[0].settings.lr
+
+    def trained(**sections):
+        return train(write_recipe(tmp_path, corpus_file, "gpt", budget={"steps": 1}, **sections))
+
+    assert [lr(decoder), lr(trained(model={"d_model": 192}))] == [1e-3, 4e-4]
+    assert lr(imported(save(reference("gpt2"), tmp_path / "gpt2"))) == 1e-4
+    assert [lr(decoder, lr=5e-5), lr(trained(finetuning={"lr": 2e-5}))] == [5e-5, 2e-5]
 
 
 def test_what_a_gpt_cannot_do_is_refused(decoder, tmp_path, corpus_file):

@@ -83,8 +83,8 @@ T = TypeVar("T")
 class Task:
     """A task's shape. `labels` names its classes in the order of their indices; empty for a regression.
 
-    Tasks of the kind "spans" answer questions with a part of their text. A `stand_in` was made from built-in text: its
-    numbers are never reported as a public benchmark's.
+    Tasks of the kind "spans" answer questions with a part of their text. A `stand_in` was made from the built-in
+    corpus: its numbers are never reported as a public benchmark's.
     """
 
     name: str

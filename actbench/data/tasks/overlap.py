@@ -5,16 +5,21 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
+from pathlib import Path
 from typing import Any
 
-from actbench.data.held_out import HeldOutRows
-from actbench.data.tasks.base import HELD_OUT_EVERY, E, TaskData, digest, shuffled
+import numpy as np
+
+from actbench.data.held_out import HeldOutRows, row_hash
+from actbench.data.tasks.base import HELD_OUT_EVERY, AnyExample, E, TaskData, digest, shuffled
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
 
 # A complete official training set stays as published if it has at most this share of the scored rows. CoLA's has 1.5%.
 PUBLISHED_OVERLAP = 0.02
 COMPLETE = 0.0025  # the share of an official set's rows by which its releases differ
+TRAINED_ROWS = "trained_rows.bin"  # the hashes of a fine-tuned run's training rows, if it keeps its weights
+HASH = "S16"
 
 
 def without_overlap(data: TaskData[E]) -> TaskData[E]:
@@ -42,6 +47,16 @@ def without_overlap(data: TaskData[E]) -> TaskData[E]:
         raise BadInput(Problem(message, hint="give development rows that are not in the training file"))
     log.info(f"{name}: all {n_shared:,} training rows are also scored, so a fifth is held out and the rest not scored")
     return _with_splits(data, splits)
+
+
+def row_hashes(examples: Sequence[AnyExample]) -> np.ndarray:
+    """Returns a hash (N,) of each example's texts."""
+    return np.array([row_hash(example.texts) for example in examples], dtype=HASH)
+
+
+def count_trained(examples: Sequence[AnyExample], trained_rows: Path) -> int:
+    """Returns how many of the examples are in a run's file TRAINED_ROWS."""
+    return int(np.isin(row_hashes(examples), np.fromfile(trained_rows, dtype=HASH)).sum())
 
 
 def _without(examples: Sequence[E], others: Sequence[E]) -> list[E]:

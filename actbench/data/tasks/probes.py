@@ -61,7 +61,7 @@ Stretch = list[Passage]  # passages that follow one another without a gap
 
 
 def probes_for(recipe: Recipe) -> dict[str, TaskData]:
-    """Returns the tasks from built-in text that a model trained by this recipe has not seen."""
+    """Returns the tasks from the part of the built-in corpus that this recipe does not train on."""
     parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
     is_trained_on = any(part.source == "builtin" for part in parts)
     return built_in_probes(recipe.validation.fraction if is_trained_on else BUILT_IN_FRACTION)

@@ -17,6 +17,7 @@ from torch.nn import functional as F
 
 from actbench.config import Recipe, schema
 from actbench.data.tasks.encoding import EncodedExamples, batches, epoch_order, longest_first
+from actbench.data.tasks.overlap import TRAINED_ROWS, row_hashes
 from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, Diverged, RunFailed
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, task_record, with_head
@@ -37,8 +38,8 @@ from actbench.training.activation_record import (
     sample_inputs,
     write_activations,
 )
-from actbench.training.finetuning.pieces import continue_dropout, split_micro_batch
 from actbench.training.finetuning.plan import HOW_TO_RESUME, FinetunePlan
+from actbench.training.finetuning.splitting import continue_dropout, split_micro_batch
 from actbench.training.finetuning.trainable import set_trainable
 from actbench.training.finetuning.warnings import Warnings
 from actbench.training.loop import Loop
@@ -129,8 +130,8 @@ class Finetuning(Loop):
         self.trained = set_trainable(model, plan.settings.tune, plan.seed)
         loss = partial(_loss, regression=plan.data.task.kind == "regression")
         recipe = _recipe(plan, self.examples, hardware)
-        if not writer.checkpoint.exists():  # a resumed run keeps its pieces
-            hardware = replace(hardware, pieces=_pieces(recipe, self.examples, hardware))
+        if not writer.checkpoint.exists():  # a resumed run keeps its split
+            hardware = replace(hardware, pieces=_oom_splits(recipe, self.examples, hardware))
         fabric = fabric_on(hardware)
         # A dense gradient of the embeddings for each micro-batch is slow on a CPU. Apple's GPU has no other.
         encoder.tokens.sparse = recipe.batch.accumulate > 1 and fabric.device.type == "cpu"
@@ -187,10 +188,10 @@ class Finetuning(Loop):
         return micro_batches
 
     def split(self, batches: list[Batch]) -> list[Batch]:
-        pieces = []
+        parts = []
         for batch in batches:
-            pieces += split_micro_batch(batch, self.module.pieces)
-        return pieces
+            parts += split_micro_batch(batch, self.module.pieces)
+        return parts
 
     def log(self, grad_norm: Tensor) -> None:
         """Does nothing: `validate` records the losses of an epoch."""
@@ -314,6 +315,8 @@ class Finetuning(Loop):
             with replacing(folder / WEIGHTS) as temporary:
                 save_model(self.model, str(temporary))
             write_bytes(folder / TOKENIZER, parent.file(TOKENIZER).read_bytes())
+            trained_on, _ = self.plan.train_and_selection()
+            write_bytes(folder / TRAINED_ROWS, row_hashes(trained_on).tobytes())
         for name in files_in(parent.folder, without=()):
             if name.startswith("activation-"):  # the code of a user's activation, and the files that it needs
                 (folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -375,8 +378,8 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
     return recipe.model_copy(update=changes)
 
 
-def _pieces(recipe: Recipe, examples: EncodedExamples, hardware: Hardware) -> int:
-    """The fewest pieces of a micro-batch with which the longest examples should fit into the device's memory."""
+def _oom_splits(recipe: Recipe, examples: EncodedExamples, hardware: Hardware) -> int:
+    """The fewest parts of a micro-batch with which the longest examples should fit into the device's memory."""
     batch = recipe.batch.model_copy(update={"length": int(examples.lengths.max())})
     return pieces_that_fit(recipe.model_copy(update={"batch": batch}), hardware)
 

@@ -30,10 +30,14 @@ from actbench.training.finetuning.trainable import tunable
 from actbench.training.identity import activation_tag, example_hashes, finetuning_name
 from actbench.training.runtime.loggers import check_installed
 from actbench.training.warm_start import has_swapped_activation
+from actbench.training.warm_start_defaults import is_published
 
 SPLIT_SEED = 96  # as in RAFT's code
 TRAIN_FRACTION = 0.75  # as in RAFT's code; the rest is the selection set
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
+# With Adam, a step changes a layer's outputs in proportion to its width, so a GPT's learning rate falls with that.
+GPT2_LR, GPT2_WIDTH = 1e-4, 768
+HIGHEST_GPT_LR = 1e-3  # of a GPT that was trained from scratch
 HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
 NOT_CLIPPED = (
     "gradients are not clipped, as in this folder's earlier fine-tunings; to clip them, give "
@@ -66,7 +70,7 @@ class FinetunePlan(PlannedRun):
 
     @property
     def unused_settings(self) -> tuple[str, ...]:
-        """The run's name leaves these out, so that one baseline serves every rate of the coefficients."""
+        """The run's name leaves these out, so that one baseline serves all learning rates of the coefficients."""
         return () if self.coefficients_learn else COEFFICIENT_SETTINGS
 
     @property
@@ -123,9 +127,8 @@ def plan_finetuning(
     check_request(tasks, settings, model)
     if turns_clipping_off(runs, settings):
         settings = settings.model_copy(update=UNCLIPPED)
-    recipe_lr = parent.recipe.finetuning.lr
-    if recipe_lr is not None and "lr" not in settings.model_fields_set:
-        settings = settings.model_copy(update={"lr": recipe_lr})
+    if "lr" not in settings.model_fields_set:
+        settings = settings.model_copy(update={"lr": _default_lr(parent) or settings.lr})
     grid = grid or FinetuneGrid()
     plans = []
     swapped = has_swapped_activation(parent)
@@ -136,6 +139,16 @@ def plan_finetuning(
             decided = with_swap_defaults(point, swapped=swapped, coefficients_learn=learn)
             plans += [FinetunePlan(parent, data, decided, seed, runs, learn) for seed in seeds]
     return plans
+
+
+def _default_lr(parent: Run) -> float | None:
+    """The learning rate of the parent's recipe, or else a GPT's by its width. None leaves the settings' default."""
+    recipe = parent.recipe
+    if recipe.finetuning.lr is not None or recipe.model.family == "bert":
+        return recipe.finetuning.lr
+    by_width = GPT2_LR * GPT2_WIDTH / recipe.model.d_model
+    highest = GPT2_LR if is_published(parent) else HIGHEST_GPT_LR
+    return float(f"{min(by_width, highest):.2g}")
 
 
 def _with_room_for_table(settings: FinetuneSettings, parent: Run, data: TaskData) -> FinetuneSettings:

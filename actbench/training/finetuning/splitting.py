@@ -8,26 +8,26 @@ from actbench.nn.bert import BertClassifier, Finetuned
 from actbench.nn.dropout import Dropout
 
 
-def split_micro_batch(batch: Batch, n_pieces: int) -> list[Batch]:
-    """Returns exactly `n_pieces` batches of consecutive examples, whose mean loss is the loss of `batch`.
+def split_micro_batch(batch: Batch, n_parts: int) -> list[Batch]:
+    """Returns exactly `n_parts` batches of consecutive examples, whose mean loss is the loss of `batch`.
 
-    Each has the key `preceding`: the numbers of sequences and of real tokens in the pieces before it.
+    Each has the key `preceding`: the numbers of sequences and of real tokens in the parts before it.
     """
-    if n_pieces == 1:
+    if n_parts == 1:
         return [batch]
     n_examples = len(batch["tokens"])
     lengths = batch["attention"].sum(1)
-    pieces = []
-    for index in range(n_pieces):
-        start = index * n_examples // n_pieces
-        end = (index + 1) * n_examples // n_pieces
-        # An epoch's last batch may have too few examples. An empty piece then repeats one, with a weight of zero.
+    parts = []
+    for index in range(n_parts):
+        start = index * n_examples // n_parts
+        end = (index + 1) * n_examples // n_parts
+        # An epoch's last batch may have too few examples. An empty part then repeats one, with a weight of zero.
         rows = slice(start, max(end, start + 1))
-        piece = {key: value[rows] for key, value in batch.items() if key != "weight"}
-        piece["weight"] = batch["weight"] * (n_pieces * (end - start) / n_examples)
-        piece["preceding"] = torch.tensor([start, int(lengths[:start].sum())])
-        pieces.append(piece)
-    return pieces
+        part = {key: value[rows] for key, value in batch.items() if key != "weight"}
+        part["weight"] = batch["weight"] * (n_parts * (end - start) / n_examples)
+        part["preceding"] = torch.tensor([start, int(lengths[:start].sum())])
+        parts.append(part)
+    return parts
 
 
 def continue_dropout(model: Finetuned, n_sequences: int, n_tokens: int) -> None:

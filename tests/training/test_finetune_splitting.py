@@ -43,7 +43,7 @@ def gradients_by_step(parent, folder, monkeypatch, room, **options):
         ("gpt", {"layout": "llama", "d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 16}}, "classes", 2),
     ],
 )
-def test_pieces_have_the_gradient_of_the_whole_batch_with_dropout(
+def test_the_parts_have_the_gradient_of_the_whole_batch_with_dropout(
     tmp_path, corpus_file, monkeypatch, family, model, task, accumulate
 ):
     parent = train(write_recipe(tmp_path, corpus_file, family, model=model, budget={"steps": 1}))
@@ -56,7 +56,7 @@ def test_pieces_have_the_gradient_of_the_whole_batch_with_dropout(
     assert split.metrics()[0]["loss"] == pytest.approx(whole.metrics()[0]["loss"], rel=1e-5)
 
 
-def test_a_small_device_gets_pieces_from_the_start_and_too_small_a_one_the_error(encoder, tmp_path, monkeypatch):
+def test_a_small_device_splits_from_the_start_and_too_small_a_one_fails(encoder, tmp_path, monkeypatch):
     with pytest.raises(torch.OutOfMemoryError):
         gradients_by_step(encoder, tmp_path, monkeypatch, room=0)
     monkeypatch.setattr(footprint, "device_bytes", lambda device: 0)
