@@ -20,10 +20,10 @@ from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
 from actbench.config.placement import activation_in_label, as_label, short_name, spelt_as_in_runs
 from actbench.errors import nearest
+from actbench.legacy.compat import corrected_faults, recorded_code
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
 from actbench.store.schema import AnalysisRecord, Measure, Settings, Summary
-from actbench.training.compat import corrected_faults, recorded_code
 
 Item = TypeVar("Item")
 Key = TypeVar("Key", bound=Hashable)

@@ -8,8 +8,8 @@ from actbench.analysis.labels import activation_label
 from actbench.analysis.observations import Observation
 from actbench.analysis.quantities import MATRICES, METRICS, Quantity, rank_by_shape, values_of
 from actbench.analysis.suites import SuiteVariant
+from actbench.legacy.compat import corrected_faults
 from actbench.store import Run
-from actbench.training.compat import corrected_faults
 
 Failures = Mapping[str, Collection[Run]]  # by the id of a finished training: the failed ones of its variant
 Tuned = Collection[tuple[str, str]]  # the recipes and activations whose learning rate a grid has chosen

@@ -32,10 +32,10 @@ from actbench.evaluation.load import recipe_of
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.transfer import QUESTIONS, TABLE, TestName, plan_transfer, read_test
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
+from actbench.legacy.compat import turns_clipping_off
 from actbench.messages import log, muted
 from actbench.store import Run
 from actbench.store.schema import Kind
-from actbench.training.compat import turns_clipping_off
 from actbench.training.finetuning.plan import (
     NOT_CLIPPED,
     FinetunePlan,
@@ -347,9 +347,7 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     if analysis == "rank":
         return  # it reads no text
     if recipe.corpus.source == "recall":
-        raise BadInput(
-            Problem("a model of associative recall cannot read a text", hint="remove it from follow_ups")
-        )
+        raise BadInput(Problem("a model of associative recall cannot read a text", hint="remove it from follow_ups"))
     if isinstance(follow_up, FinetuneFollowUp):
         tasks = _load_tasks(follow_up, recipe)
         check_request(tasks, follow_up.settings, recipe.model)

@@ -18,6 +18,7 @@ from actbench.config import Recipe
 from actbench.config.placement import activation_in_label, as_label, as_recorded, short_name
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, rewriting_problems
+from actbench.legacy.compat import candidate_names, folder_of, listing_once, run_folder
 from actbench.messages import Once, filtered, log
 from actbench.store import Run
 from actbench.study.file import LoadedStudy, load_study
@@ -32,7 +33,6 @@ from actbench.study.schema import Study
 from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
 from actbench.training.activation_checks import check_comparable
-from actbench.training.compat import candidate_names, folder_of, listing_once, run_folder
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
 

@@ -15,6 +15,7 @@ from actbench.analysis.verdicts import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.data.corpus.builtin import how_to_restore
 from actbench.errors import BadInput, Problem
+from actbench.legacy.compat import listing_once
 from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.store import Run
@@ -23,7 +24,6 @@ from actbench.study.graph import Graph
 from actbench.study.node import Node, TunedNode
 from actbench.study.selection import select
 from actbench.study.tasks import Task
-from actbench.training.compat import listing_once
 from actbench.training.plan import Plan
 
 

@@ -102,7 +102,7 @@ def test_a_damaged_record_of_the_claim_is_refused_and_kept(runs, tmp_path):
     record.parent.mkdir()
     for text in ("", '{"statements": []}', '{"statements": [{"finished": 0}]}'):
         record.write_text(text)
-        assert "stated.json: damaged" in refusal(run_study, graph_of(runs, tmp_path, claim=RAF), None, print)
+        assert "stated.json: damaged" in refusal(run_study, graph_of(runs, tmp_path, claim=RAF), None)
         assert record.read_text() == text
 
 

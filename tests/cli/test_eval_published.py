@@ -16,7 +16,7 @@ def _in_empty_folder(tmp_path, monkeypatch):
 
 def test_it_is_measured_as_the_run_that_an_import_makes(tmp_path, corpus_file):
     save(reference("gpt2"), tmp_path / "tiny")
-    Path("text.txt").write_text(corpus_file.read_text()[:2000])
+    Path("text.txt").write_text(" ".join(json.loads(line)["text"] for line in corpus_file.read_text().splitlines()[:6]))
     (result,) = json.loads(command("eval", "perplexity", "hf:tiny", "--corpus", "text.txt", "--json").stdout)["results"]
     run = json.loads(command("runs", "import-hf", "tiny", "--json").stdout)["run"]
     assert json.loads(command("eval", "perplexity", run, "--corpus", "text.txt", "--json").stdout)["results"] == [

@@ -84,7 +84,7 @@ def test_a_run_that_a_new_text_restarts_or_refuses_says_how_to_get_the_old_one(i
     install("1", TEXTS)
     run = pretrain(plan(), resume=False)
     install("2", [*TEXTS, "Another text."])
-    command("data", "rm", "builtin/text")
+    command("data", "rm", "builtin/text", "tokens")
     assert "run with packaging 1" in refusal(Text(run, (), None).sequences)
     (run.folder / "manifest.json").unlink()
     assert plan(say=messages.append).folder != run.folder

@@ -77,7 +77,7 @@ def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_fil
 def test_a_follow_up_that_needs_a_text_is_refused_before_training(study_file, recall_recipe, tmp_path):
     experiment = {"recipe": str(recall_recipe), "axes": {}, "follow_ups": [{"eval": "perplexity"}]}
     study = study_file(baseline="rebased", experiments=[experiment])
-    assert "cannot read a text" in refusal(open_study, study, tmp_path / "runs", print)
+    assert "cannot read a text" in refusal(open_study, study, tmp_path / "runs")
 
 
 @pytest.mark.slow
@@ -127,7 +127,7 @@ def test_a_studys_labels_must_name_an_attention_that_it_trains(
     if message is None:
         assert len(open_study(study, tmp_path / "runs").nodes) == 2 * len(attentions)
     else:
-        assert message in refusal(open_study, study, tmp_path / "runs", print)
+        assert message in refusal(open_study, study, tmp_path / "runs")
 
 
 def test_a_bert_with_a_kernel_is_fine_tuned_but_not_exported(tiny_recipe, tmp_path):

@@ -10,8 +10,8 @@ from transformers.models.olmoe.modeling_olmoe import OlmoeConfig, OlmoeForCausal
 from actbench.config import dump, load_recipe
 from actbench.config.model import MoeSection
 from actbench.config.schema import OptimizerSection
-from actbench.nn import experts
 from actbench.nn.build import build
+from actbench.nn.moe import experts
 from actbench.nn.moe.experts import ExpertActivations, MixtureOfExperts
 from actbench.nn.moe.router import with_router_losses
 from actbench.training.activation_record import sample_inputs

@@ -10,6 +10,7 @@ import pytest
 
 from actbench.data.tasks.probes import build_probes
 from actbench.errors import Interrupted
+from actbench.legacy import compat
 from actbench.messages import log, sent_to
 from actbench.store import Run, claim, list_runs
 from actbench.study import tasks
@@ -18,7 +19,6 @@ from actbench.study.launchers.local import LocalLauncher
 from actbench.study.scheduler import _summary
 from actbench.study.selection import select
 from actbench.study.tasks import TaskResult
-from actbench.training import compat
 from actbench.training.runtime import hardware
 from support import fake_runs
 from support.commands import command
@@ -94,9 +94,9 @@ def test_a_failing_run_stops_no_other_and_is_retried_only_on_request(study, laun
     assert carry_out(path, launcher, retry=True) == first and launcher.submitted == [f"pretrain {failed}"]
 
 
-def test_an_evaluation_prints_its_warnings(study, no_report, corpus_file):
-    carry_out(study({**ONE_RUN, "follow_ups": [{**PERPLEXITY, "corpus": str(corpus_file)}]}), messages=(lines := []))
-    assert "this may score training text" in " ".join(lines)
+def test_an_evaluation_on_the_training_corpus_says_so_in_its_row(study, corpus_file):
+    outcome = carry_out(study({**ONE_RUN, "follow_ups": [{**PERPLEXITY, "corpus": str(corpus_file)}]}))
+    assert "training data" in outcome.report.read_text()
 
 
 @pytest.mark.slow
@@ -118,7 +118,7 @@ def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):
 
 def test_a_trial_that_was_killed_is_not_taken_for_the_worst_point(study, launcher, no_report):
     path = study({**ONE_RUN, "grid": {"optimizer.lr": [1e-9, 1e-2]}})
-    launcher.outcome = lambda job: "SIGKILL" if job == 1 else Here.outcome(launcher, job)
+    launcher.outcome = lambda job: TaskResult("SIGKILL") if job == 1 else Here.outcome(launcher, job)
     outcome = carry_out(path, launcher, messages := [])
     assert [*outcome.failed.values()] == ["SIGKILL"] and "not started: 1 run" in messages[-1]
     assert carry_out(path, retry=True).finished == 3 and planned(path).nodes[-1].run.recipe.optimizer.lr == 1e-2
@@ -126,7 +126,7 @@ def test_a_trial_that_was_killed_is_not_taken_for_the_worst_point(study, launche
 
 def test_a_retry_that_fails_before_it_trains_reports_its_own_reason(study, launcher):
     for reason in ("killed", "damaged checkpoint"):
-        launcher.outcome = lambda job, reason=reason: reason
+        launcher.outcome = lambda job, reason=reason: TaskResult(reason)
         assert [*carry_out(study(ONE_RUN), launcher, retry=True).failed.values()] == [reason]
 
 

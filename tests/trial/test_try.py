@@ -12,6 +12,7 @@ from statistics import fmean
 import pytest
 
 from actbench import try_activations
+from actbench.activations.notation import split_activations
 from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
@@ -22,7 +23,7 @@ from actbench.study.pairing import check_device
 from actbench.study.tasks import perform
 from actbench.training.runtime.hardware import Hardware
 from actbench.trial import timing
-from actbench.trial.request import Trial, activation_spec, split_activations
+from actbench.trial.request import Trial, activation_spec
 from actbench.trial.results.comparison import trial_results
 from actbench.trial.results.evidence import Failures
 from actbench.trial.run import plan_trial

@@ -22,10 +22,10 @@ from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.kinds import check_pretrained
 from actbench.evaluation.load import WEIGHTS, check_reads_text, recipe_of
 from actbench.evaluation.predict import encode_examples
+from actbench.legacy.compat import finetuning_folder, turns_clipping_off
 from actbench.store import Run, identity_hash
 from actbench.store.schema import MANY_CUT
 from actbench.store.writer import PlannedRun
-from actbench.training.compat import finetuning_folder, turns_clipping_off
 from actbench.training.finetuning.trainable import tunable
 from actbench.training.identity import activation_tag, example_hashes, finetuning_name
 from actbench.training.runtime.loggers import check_installed

@@ -1,6 +1,7 @@
 """A constructor that asks for its layer's index receives it, and stored runs load as they were trained."""
 
 import pytest
+import torch
 from torch import nn
 
 from actbench import swap
@@ -69,6 +70,7 @@ def test_an_index_without_effect_renames_no_run(named, tiny_recipe):
     assert "layer_idx" not in str(recipe.identity()) and "default layer_idx" in messages[0]
 
 
-def test_swap_says_that_it_passes_no_index(named):
-    with pytest.warns(UserWarning, match="the same layer_idx"):
-        swap(nn.Sequential(nn.Linear(4, 8), nn.GELU(), nn.Linear(8, 4)), "deep.py:Deeper")
+def test_swap_gives_each_layer_its_index(named):
+    model = nn.Sequential(*(nn.Sequential(nn.Linear(4, 8), nn.GELU(), nn.Linear(8, 4)) for _ in range(2)))
+    swap(model, "deep.py:Deeper")
+    assert [block[1](torch.ones(8)).tolist() for block in model] == [[1] * 8, [3] * 8]

@@ -121,7 +121,7 @@ def test_keys_that_cannot_reach_their_parameters_are_refused(trained):
 def test_a_training_that_0_5_began_goes_on_with_its_groups(trained, model, tmp_path, monkeypatch, capsys):
     path = tmp_path / "old.ckpt"
     with monkeypatch.context() as patch:
-        patch.setattr("actbench.training.module.make_optimizer", plain_adamw)
+        patch.setattr("actbench.training.module.make_optimizer", lambda *given: plain_adamw(*given[:2]))
         expected = trained(model, MUON)
         trained(model, MUON, max_steps=1).trainer.save_checkpoint(path)
     as_saved_by_0_5(path)
@@ -152,8 +152,7 @@ def test_coefficients_learn_after_a_refusal(trained, model):
     assert not have_same_weights(module.model.transformer.h[0].mlp.act, before.transformer.h[0].mlp.act)
 
 
-def test_a_trainer_refuses_the_module_that_lacks_its_hooks_and_the_old_path_has_the_right_one(tiny_recipe):
+def test_a_trainer_refuses_the_module_that_lacks_its_hooks(tiny_recipe):
     plain = module_file.RecipeModule(nn.Linear(2, 2), load_recipe(tiny_recipe()))
     with pytest.raises(TypeError, match=r"use actbench\.training\.loop\.TrainingModule"):
         Trainer(max_steps=1, **QUIET).fit(plain, DataLoader([0]))
-    assert module_file.TrainingModule is TrainingModule

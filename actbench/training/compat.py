@@ -1,3 +1,0 @@
-"""Has moved to actbench.legacy."""
-
-from actbench.legacy.compat import *  # noqa: F403
