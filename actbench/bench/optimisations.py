@@ -16,11 +16,12 @@ from actbench.bench.sides import Gate
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
 from actbench.config.schema import Recipe
 from actbench.errors import BadInput, Problem
-from actbench.nn.attention import Attention, pick
+from actbench.nn.attention import Attention
 from actbench.nn.bert import Bert
 from actbench.nn.dropout import Dropout
 from actbench.nn.loss import CrossEntropy, CrossEntropyChunk
 from actbench.nn.moe.experts import MixtureOfExperts
+from actbench.nn.padding import pick
 from actbench.training.runtime.machine import keep_freed_memory
 
 LEGEND = (

@@ -1,16 +1,16 @@
-"""A standalone training step for benchmarks, and `actbench bench step`, which profiles a recipe's step."""
+"""The training step as benchmarks call it, and `actbench bench step`, which profiles a recipe's step."""
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
-from itertools import count, repeat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Any
 
 import numpy as np
-from torch import Tensor, nn
+from torch import Tensor
 from torch.autograd import DeviceType
 from torch.profiler import record_function
 
@@ -19,17 +19,18 @@ from actbench.config.schema import BertSection, GptSection, HardwareSection, Rec
 from actbench.data.tokens.batches import Batch, CausalSequences, MaskedSequences, Masking, Sequences
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
-from actbench.nn.attention import use_fused_dropout
-from actbench.nn.build import build
-from actbench.nn.dropout import set_keys
-from actbench.nn.moe.router import with_router_losses
+from actbench.store import RunWriter
 from actbench.store.cuda import has_cuda
-from actbench.training.optimization.muon import muon_dtype
-from actbench.training.optimization.optimizer import make_optimizer, unfreeze
-from actbench.training.plan import plan
+from actbench.training.loop import Loop
+from actbench.training.module import RecipeModule
+from actbench.training.optimization.optimizer import unfreeze
+from actbench.training.plan import Plan, plan
+from actbench.training.pretrain import initial_model
+from actbench.training.runtime.distributed import fabric_on
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_training, now
 from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.runtime.peak import Peak, measured_peak
+from actbench.training.runtime.prefetch import prefetcher_for
 from actbench.training.runtime.signals import interruptible
 
 FAMILIES = ("bert", "gpt")
@@ -92,38 +93,41 @@ def random_batch(
     return {key: value.to(device) for key, value in batch.items()}
 
 
-class TrainingStep:
-    """Each call trains a model for one step, as `actbench pretrain` does. By default one random batch is repeated."""
+class TrainingStep(Loop):
+    """Each call is one step of the loop that `actbench pretrain` runs. Nothing is logged, validated or saved.
 
-    def __init__(self, recipe: Recipe, hardware: Hardware, batches: Iterator[Batch] | None = None, vocabulary: int = 0):
-        self.recipe, self.hardware, self.micro_batch = recipe, hardware, count()
-        shape = (recipe.batch.sequences, recipe.batch.length)
-        vocabulary = vocabulary or recipe.tokenizer.vocab_size
-        self.batches = batches or repeat(random_batch(recipe.model, *shape, vocabulary, hardware.device))
-        self.model = build(recipe.model, vocabulary, recipe.batch.length, recipe.seed).to(hardware.device)
-        self.model.recompute = recipe.hardware.checkpoint_activations
-        use_fused_dropout(self.model, hardware.fused_dropout)
-        self.optimizer = make_optimizer(self.model, recipe.optimizer, muon_dtype(hardware.device, hardware.precision))
-        unfreeze(self.optimizer, step=max(group["unfreeze_after"] or 0 for group in self.optimizer.param_groups))
-        if hardware.compiled:
-            compile_for_training(self.model, recipe, hardware)
+    Without a plan, one batch of random tokens is repeated.
+    """
 
-    def __call__(self, phase: Callable[[str], AbstractContextManager[object]] = nullcontext) -> Tensor:
-        """Takes a step, with `phase(name)` around each of the PHASES. Returns the loss of its last micro-batch."""
-        for _ in range(self.recipe.batch.accumulate):
-            set_keys(self.model, self.recipe.seed, next(self.micro_batch))
-            with phase("data"):
-                batch = {name: value.to(self.hardware.device) for name, value in next(self.batches).items()}
-            with phase("forward"), self.hardware.autocast():
-                loss = self.model(**batch)
-                total, _ = with_router_losses(loss, self.model)
-            with phase("backward"):
-                (total / self.recipe.batch.accumulate).backward()
-        with phase("optimiser"):
-            nn.utils.clip_grad_norm_(self.model.parameters(), self.recipe.optimizer.clip_norm or float("inf"))
-            self.optimizer.step()
-            self.optimizer.zero_grad()
-        return loss.detach()
+    saves_on_failure = False
+    progress = 0.5  # a benchmark may take more steps than the budget has, and the schedule ends with that
+
+    def __init__(self, recipe: Recipe, hardware: Hardware, planned: Plan | None = None):
+        vocabulary = planned.vocab_size if planned else recipe.tokenizer.vocab_size
+        model = initial_model(recipe, vocabulary)
+        super().__init__(RecipeModule(model, recipe), fabric_on(hardware), RunWriter(Path()), hardware)
+        self.compiler.compile(partial(compile_for_training, model, recipe, hardware))
+        # Coefficients that begin frozen would make the first steps cheaper than all the others.
+        unfreeze(self.optimizer, NEVER)
+        for group in self.optimizer.param_groups:
+            group["unfreeze_after"] = None
+        self.prefetcher = prefetcher_for(hardware, planned.micro_batches) if planned else None
+        self.batch = random_batch(recipe.model, recipe.batch.sequences, recipe.batch.length, vocabulary)
+
+    def __call__(self) -> Tensor:
+        """Takes a step, and returns the loss of its last micro-batch."""
+        self.module.losses.clear()
+        with self.recorded_hardware.algorithms():
+            self.train_step()
+        return self.module.losses[-1][0]
+
+    def micro_batches(self, step: int) -> list[Batch]:
+        return self.prefetcher.get(step) if self.prefetcher else [self.batch] * self.recipe.batch.accumulate
+
+    def _do_nothing(self, *_: object) -> None:
+        """Stands for the parts of the loop that a benchmark never reaches."""
+
+    describe = finish = log = validate = _do_nothing  # type: ignore[assignment]
 
     def held_bytes(self) -> int:
         """Bytes of the weights and, after the first step, of the optimiser's state."""
@@ -146,15 +150,16 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
     if machine.device not in ("cpu", "cuda") or machine.processes > 1:
         hint = "--set hardware.devices=1" if machine.processes > 1 else "--set hardware.device=cpu"
         raise BadInput(Problem("only one process on a CPU or a CUDA device can be profiled", key="hardware", hint=hint))
-    with interruptible("stopped: nothing was measured"), machine.algorithms():
+    with interruptible("stopped: nothing was measured"):
         log.info(f"training {WARM_UP} steps to warm up, {steps} to measure and {PROFILED_STEPS} to profile")
-        step = TrainingStep(recipe, machine, iter(planned.stream), planned.vocab_size)
-        _timed(step)
+        step = TrainingStep(recipe, machine, planned)
+        timed_step = Stopwatch(step)
+        timed_step()
         first_step = now(machine.device) - began
-        timings = [_timed(step) for _ in range(WARM_UP - 1 + steps)][-steps:]
+        timings = [timed_step() for _ in range(WARM_UP - 1 + steps)][-steps:]
         process_bytes = peak_memory_bytes("cpu")
         peak = Peak(tflops * 1e12) if tflops else measured_peak(machine.precision, machine.device)
-        shares, kernels, step_bytes = _profile(step)
+        shares, kernels, step_bytes = _profile(timed_step, machine.device)
     total = sum(timing["step"] for timing in timings)
     seconds: Json = {}
     for name in ("step", *PHASES, "rest"):
@@ -165,7 +170,7 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
     results.data |= {
         "recipe": recipe.name,
         "model": planned.model,
-        "hardware": machine.facts(),
+        "hardware": step.hardware.facts(),
         "seconds": seconds,
         "first_step_seconds": first_step,
         "tokens_per_step": recipe.tokens_per_step,
@@ -183,28 +188,42 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
     return results
 
 
-def _timed(step: TrainingStep) -> dict[str, float]:
-    """Takes a step. Returns the seconds of the whole "step", of each phase and of the "rest"."""
-    seconds: dict[str, float] = defaultdict(float)
+class Stopwatch:
+    """Takes steps and times their PHASES, by wrapping the methods that the loop calls in each."""
+
+    def __init__(self, step: TrainingStep):
+        self.step = step
+        self.seconds: dict[str, float] = defaultdict(float)
+        methods = [
+            ("data", step, "micro_batches"),
+            ("forward", step.module, "training_step"),
+            ("backward", step.fabric, "backward"),
+            *(("optimiser", step.module, name) for name in ("begin_step", "clip", "take_step")),
+        ]
+        for phase, owner, name in methods:
+            setattr(owner, name, self._timing(phase)(getattr(owner, name)))
+
+    def __call__(self) -> dict[str, float]:
+        """Takes a step. Returns the seconds of the whole "step", of each phase and of the "rest"."""
+        self.seconds.clear()
+        with self._timing("step"):
+            self.step()
+        return {**self.seconds, "rest": self.seconds["step"] - sum(self.seconds[name] for name in PHASES)}
 
     @contextmanager
-    def timer(name: str) -> Iterator[None]:
+    def _timing(self, name: str) -> Iterator[None]:
+        device = self.step.recorded_hardware.device
         with record_function(f"phase:{name}"):
-            began = now(step.hardware.device)
+            began = now(device)
             yield
-            seconds[name] += now(step.hardware.device) - began
-
-    with timer("step"):
-        step(timer)
-    return {**seconds, "rest": seconds["step"] - sum(seconds[name] for name in PHASES)}
+            self.seconds[name] += now(device) - began
 
 
-def _profile(step: TrainingStep) -> tuple[dict[str, float], list[Json], int]:
+def _profile(timed_step: Stopwatch, device: str) -> tuple[dict[str, float], list[Json], int]:
     """Returns the shares of time by class of kernel, the kernels, and the peak bytes of a step's own tensors."""
     timings: list[dict[str, float]] = []
-    device = step.hardware.device
     profile, peak_bytes = profiled(
-        lambda: timings.extend(_timed(step) for _ in range(PROFILED_STEPS)), device, kernels=True
+        lambda: timings.extend(timed_step() for _ in range(PROFILED_STEPS)), device, kernels=True
     )
     microseconds: dict[tuple[str, str, str], list[float]] = defaultdict(list)
     for event in profile.events() or []:

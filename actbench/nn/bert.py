@@ -8,11 +8,13 @@ from torch import Tensor, nn
 
 from actbench.config.placement import POOLER, placement
 from actbench.config.schema import BertSection
-from actbench.nn.attention import WIDTH, Padding, Rotary, seed_fused_dropout
+from actbench.nn.attention import seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.gpt import GptClassifier
 from actbench.nn.heads import Classifier, MaskedLanguageModelHead, Pooler, Spans
+from actbench.nn.padding import WIDTH, Padding
+from actbench.nn.rotary import Rotary
 from actbench.nn.width import widths
 
 

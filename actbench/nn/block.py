@@ -14,11 +14,13 @@ from actbench.activations.arguments import Surroundings
 from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
-from actbench.nn.attention import Attention, Padding, Rotary, pick
+from actbench.nn.attention import Attention
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.dropout import Dropout
 from actbench.nn.moe.experts import MixtureOfExperts
+from actbench.nn.padding import Padding, pick
 from actbench.nn.recompute import activate
+from actbench.nn.rotary import Rotary
 
 
 class FeedForward(nn.Module):

@@ -10,11 +10,13 @@ from torch import Tensor, nn
 
 from actbench.config.placement import placement
 from actbench.config.schema import GptSection
-from actbench.nn.attention import WIDTH, Padding, Rotary, pick, seed_fused_dropout
+from actbench.nn.attention import seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.heads import Classifier, LanguageModelHead
 from actbench.nn.hybrid import hybrid_layers
+from actbench.nn.padding import WIDTH, Padding, pick
+from actbench.nn.rotary import Rotary
 from actbench.nn.width import widths
 
 

@@ -1,6 +1,6 @@
 """The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save.
 
-Begin with `Loop.run`. The rules of a step are in module.py.
+Begin with `Loop.run` and `Loop.train_step`. The rules of a step are in module.py.
 The fallback from the compiler is in runtime/compiler_guard.py.
 """
 
@@ -136,20 +136,12 @@ class Loop(ABC):
 
     def run(self, stop: Stop) -> None:
         """Trains until the budget is used up. Raises Interrupted after a signal, with the state saved."""
-        recipe, module, optimizer = self.recipe, self.module, self.optimizer
+        recipe = self.recipe
         self._validate_if_pending(stop)
         first_step = self.step + 1
         while self.progress < 1:
             began, n_compilations = time.perf_counter(), self.compiler.n_compilations
-            batches = self.fabric.to_device(self.micro_batches(self.step))
-            module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets the rates
-            self.compute_gradients(batches)  # by `forward_backward`
-            coefficient_gradients = gradients(self.model) if self._may_validate_after_step else {}
-            grad_norm = module.clip(optimizer)
-            if grad_norm is None:
-                self._fail_step(batches)
-            module.take_step(optimizer)
-            self.step += 1
+            grad_norm, coefficient_gradients = self.train_step()
             is_start_up = self.step == first_step or self.compiler.n_compilations > n_compilations
             signal = self._end_step(began, stop, is_start_up=is_start_up)
 
@@ -164,6 +156,23 @@ class Loop(ABC):
             self._validate_if_pending(stop)
             if self.saves_regularly and self._due(recipe.checkpoint.every_steps):
                 self.save()
+
+    def train_step(self) -> tuple[Tensor, Gradients]:
+        """Takes one optimiser step.
+
+        Returns the gradient's norm before clipping and, if a validation may follow, the coefficients' gradients.
+        """
+        module, optimizer = self.module, self.optimizer
+        batches = self.fabric.to_device(self.micro_batches(self.step))
+        module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets learning rates
+        self.compute_gradients(batches)  # by `forward_backward`
+        coefficient_gradients = gradients(self.model) if self._may_validate_after_step else {}
+        grad_norm = module.clip(optimizer)
+        if grad_norm is None:
+            self._fail_step(batches)
+        module.take_step(optimizer)
+        self.step += 1
+        return grad_norm, coefficient_gradients
 
     def compute_gradients(self, batches: list[Batch]) -> None:
         """Calls `forward_backward`. For as long as memory runs out, it splits the micro-batches and tries again."""

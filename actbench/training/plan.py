@@ -79,6 +79,11 @@ class Plan:
     set_facts: dict[str, SetFacts] = field(default_factory=dict)
     code: dict[str, str] | None = None  # the hashes of the user's activations that `folder` was named by
 
+    def micro_batches(self, step: int) -> list[Batch]:
+        """The training batch of a step, in `batch.accumulate` parts."""
+        count = self.recipe.batch.accumulate
+        return [self.stream.batch(step * count + number) for number in range(count)]
+
     def validation_batches(self, name: str | None = None) -> Iterator[Batch]:
         """The sequences that the run validates on, held out or of a named set."""
         sequences = self.validation if name is None else self.sets[name]

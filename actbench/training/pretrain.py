@@ -139,7 +139,7 @@ class Pretraining(Loop):
         self.users_activations = sorted(short_name(name) for name in names if not is_built_in(name))
         super().__init__(RecipeModule(model, recipe, world=world), fabric, writer, planned.hardware)
         self.compiler.compile(partial(compile_for_training, model, recipe, planned.hardware))
-        self.prefetcher = prefetcher_for(planned.hardware, partial(_build_step, planned))
+        self.prefetcher = prefetcher_for(planned.hardware, planned.micro_batches)
         self._first_log: tuple[int, float] | None = None  # (step, seconds without compiling)
 
     def describe(self) -> None:
@@ -277,11 +277,6 @@ class Pretraining(Loop):
             self.display.show(row, min(1.0, self.progress))
 
         self.world.on_rank_zero(write)
-
-
-def _build_step(planned: Plan, step: int) -> list[Batch]:
-    count = planned.recipe.batch.accumulate
-    return [planned.stream.batch(step * count + number) for number in range(count)]
 
 
 def capped_perplexity(loss: float) -> float:

@@ -19,9 +19,9 @@ from actbench.activations import Activation
 from actbench.config.model import MoeSection
 from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec
-from actbench.nn.attention import ROWS
 from actbench.nn.matmul import compiles_each_shape
 from actbench.nn.moe.router import Router
+from actbench.nn.padding import ROWS
 from actbench.nn.recompute import activate
 
 Function = TypeVar("Function", bound=Callable[..., Any])

@@ -44,5 +44,5 @@ def continue_dropout(model: Finetuned, n_sequences: int, n_tokens: int) -> None:
                 if isinstance(module, Dropout):
                     module.skip(n_sequences * width)
     for module in model.modules():
-        if isinstance(module, Attention):  # see `Padding.attention_rows`
+        if isinstance(module, Attention):  # see `Padding.dropout_indices`
             module.dropout.skip(n_sequences * module.n_heads * encoder.length**2)

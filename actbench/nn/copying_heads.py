@@ -1,0 +1,32 @@
+"""Attention heads that copy from the context from the first step on.
+
+Shapes: B batch, H heads, T time, C width of a head.
+"""
+
+import torch
+from torch import Tensor
+from torch.nn import functional as F
+
+from actbench.nn.rotary import Rotary
+
+
+def with_copying_heads(
+    q: Tensor, k: Tensor, n_copying: int, rotary: Rotary, documents: Tensor | None
+) -> tuple[Tensor, Tensor]:
+    """Rotates the ordinary heads' queries and keys (B, H, T, C), and moves the copying heads' keys one token on.
+
+    In "A B ... A", the key of A then stands at B. So a head that looks for its own token finds what followed it.
+    Ordinary heads need two layers for that (induction heads and smeared keys: Olsson et al. 2022, arXiv
+    2209.11895).
+    """
+    sizes = (q.shape[1] - n_copying, n_copying)
+    q_ordinary, q_copying = q.split(sizes, dim=1)
+    k_ordinary, k_copying = k.split(sizes, dim=1)
+    k_before = k_copying[:, :, :-1]
+    if documents is not None:  # no key may move into the next document
+        same_document = documents[:, :-1] == documents[:, 1:]
+        k_before = k_before * same_document[:, None, :, None]
+    k_before = F.pad(k_before, (0, 0, 1, 0))  # nothing comes before the first token
+    q = torch.cat((rotary(q_ordinary), q_copying), dim=1)
+    k = torch.cat((rotary(k_ordinary), k_before), dim=1)
+    return q, k

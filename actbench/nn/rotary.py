@@ -1,0 +1,41 @@
+"""Rotary position embedding.
+
+Shapes: B batch, H heads, T time, C width of a head.
+"""
+
+import torch
+from torch import Tensor, nn
+
+
+class Rotary(nn.Module):
+    """Rotary position embedding (Su et al. 2021, arXiv 2104.09864), halves rotated against each other as in LLaMA."""
+
+    cos: Tensor
+    sin: Tensor
+
+    def __init__(self, d_head: int, length: int, theta: float):
+        super().__init__()
+        # On the CPU even while a model is only being counted: arithmetic on the meta device imports the compiler.
+        positions = torch.arange(length, dtype=torch.float64, device="cpu")
+        channels = torch.arange(0, d_head, 2, dtype=torch.float64, device="cpu")
+        self.frequency = theta ** (-channels / d_head)  # (C/2,), fastest first
+        angle = torch.outer(positions, self.frequency)  # (T, C/2)
+        cos, sin = angle.cos().float(), angle.sin().float()
+        self.register_buffer("cos", torch.cat((cos, cos), dim=-1), persistent=False)  # (T, C)
+        self.register_buffer("sin", torch.cat((-sin, sin), dim=-1), persistent=False)
+
+    def forward(self, x: Tensor, at: Tensor | None = None) -> Tensor:
+        """(B, H, T, C) -> (B, H, T, C), rotated by position: 0 to T - 1, or `at` (B, T)."""
+        if at is None:
+            cos, sin = self.cos[: x.shape[-2]], self.sin[: x.shape[-2]]
+        else:
+            cos, sin = self.cos[at][:, None], self.sin[at][:, None]
+        half = x.shape[-1] // 2
+        if torch.compiler.is_compiling():
+            first, second = x.float().chunk(2, dim=-1)
+            cos, sin = cos[..., half:], sin[..., half:]
+            return torch.cat((first * cos - second * sin, second * cos + first * sin), dim=-1).to(x.dtype)
+        # The same numbers, bit for bit. Uncompiled, arithmetic on half a head at a time is too short to be vectorised.
+        # With the added mask in `_weights`, this makes a step of nano/gpt 1.09 times as fast on one core of a Xeon.
+        whole = x.float().contiguous()
+        return (whole * cos + whole.roll(half, dims=-1) * sin).to(x.dtype)
