@@ -8,7 +8,6 @@ from actbench.cli.options import JsonOption, LiteralEndOption, LookInOption, Run
 from actbench.cli.output import print_json
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
-from actbench.messages import log
 
 
 def generate(
@@ -42,7 +41,8 @@ def generate(
         numbers = f"numbers below {scorer.tokenizer.get_vocab_size()}"
         raise BadInput(Problem(f"{decoder.id} reads only {numbers}", "PROMPT", hint="separate them by spaces"))
     if drops_characters(scorer.tokenizer) and (unknown := [char for char in prompt if not scorer.tokens(char)]):
-        log.warning(f"the tokenizer of {decoder.id} has no token for {unknown[0]!r}: the model does not see it")
+        message = f"the tokenizer of {decoder.id} has no token for {unknown[0]!r}"
+        raise BadInput(Problem(message, "PROMPT", hint="leave that character out"))
     text = complete(scorer, prompt, (), max_tokens, temperature, seed)
     if as_json:
         print_json({"run": decoder.id, "prompt": prompt, "text": text})

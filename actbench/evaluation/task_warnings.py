@@ -8,15 +8,15 @@ from actbench.data.tasks.base import AnyExample
 from actbench.data.tasks.encoding import EncodedExamples, Windows
 from actbench.data.tokens.information_loss import removed_marks, warn_of_marks
 from actbench.evaluation.load import TOKENIZER
-from actbench.evaluation.text import load_tokenizer_once, warn_of_unknown
+from actbench.evaluation.text import check_unknown, load_tokenizer_once
 from actbench.messages import log
 from actbench.store import Run
 from actbench.store.schema import MANY_CUT
 
 
 def warn_of_texts(name: str, run: Run, examples: Sequence[AnyExample], encoded: EncodedExamples) -> None:
-    """Warns of what the run's tokenizer loses of the examples."""
-    warn_of_unknown(encoded.tokens, name, run)
+    """Warns of what the run's tokenizer loses of the examples. Raises BadInput if that is most of them."""
+    check_unknown(encoded.tokens, name, run)
     texts: set[str] = set()  # many questions share a context
     for example in examples:
         texts.update(example.texts)

@@ -26,6 +26,7 @@ from actbench.store import Run, identity_hash
 from actbench.store.run import HELD_OUT
 from actbench.store.schema import DataRecord
 
+MAX_UNKNOWN_OF_TASK = 0.5  # share of its tokens
 load_tokenizer_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings looks for unknown tokens
 
 
@@ -211,8 +212,11 @@ def lossy_identity(run: Run) -> dict[str, str]:
     return {"bits_per_byte": "only of a whole text"} if is_lossy else {}
 
 
-def warn_of_unknown(tokens: np.ndarray, name: str, run: Run) -> None:
-    """Warns if the run's tokenizer maps many tokens of a task to [UNK]."""
+def check_unknown(tokens: np.ndarray, name: str, run: Run) -> None:
+    """Raises BadInput if the run's tokenizer maps most of a task to [UNK]: a score would then measure the tokenizer."""
     share = unknown_share(load_tokenizer_once(run.file(TOKENIZER)), tokens)
+    message = f"tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}"
+    if share > MAX_UNKNOWN_OF_TASK:
+        raise BadInput(Problem(message, hint="take a model whose tokenizer knows this language"))
     if share > TOLERATED_UNKNOWN:
-        log.warning(f"tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}")
+        log.warning(message)

@@ -104,15 +104,14 @@ def block_faults(model: BertSection | GptSection, custom: CustomBlock) -> Iterat
     elif model.family == "gpt" and model.init_outputs == "zero" and not learns_from_zero(custom.blueprint):
         reason = "cannot learn if its output starts at zero, as that of the built-in block does"
         yield f"{reason} (to start both alike: --set model.init_outputs=scaled)"
+    if custom.blueprint.cls.draws is not True and is_noisy(custom.blueprint):
+        hint = option_against(custom.blueprint, is_noisy) or "take the noise out"
+        reason = "is random in training, which regularises it, and the built-in block is not"
+        yield f"{reason} (if that is meant, set `draws = True` in its class; otherwise {hint})"
 
 
 def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom: CustomBlock) -> Iterator[str]:
     """Yields in what the block differs from the built-in one without being wrong, each with the way to change it."""
-    blueprint = custom.blueprint
-    if is_noisy(blueprint):
-        hint = option_against(blueprint, is_noisy) or "if that is a kind of dropout, take it out"
-        yield f"{spec.name} is random in training, and the built-in block is not ({hint})"
-
     target = parameters(model, GELU, model.d_ff)
     excess = count_of(custom) / target - 1
     if model.ffn_width == "matched" and abs(excess) > block_tolerance(model):

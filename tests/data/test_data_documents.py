@@ -178,10 +178,11 @@ def test_every_pattern_without_a_file_is_named():
     assert refusal(read, *(f"b{number}.txt" for number in range(50))).count("did you mean") == 5, "hints are slow"
 
 
-def test_folders_that_a_glob_matches_beside_files_are_reported():
+def test_folders_that_a_glob_matches_beside_files_are_not_left_out():
     write_names("texts/a.txt", "texts/more/b.txt", "texts/none/.DS_Store")
-    assert read("texts/*") == ["texts/a.txt"] and "1 skipped, first texts/more" in said("texts/*")
-    assert said("texts/**") == said("texts/*", "texts/more") == ""
+    assert "files and folders, such as texts/more" in refusal(read, "texts/*")
+    assert read("texts/**") == read("texts/*", "texts/more") == ["texts/a.txt", "texts/more/b.txt"]
+    assert read("texts/*.txt") == ["texts/a.txt"]
 
 
 def test_json_in_a_text_file_is_read_as_json():

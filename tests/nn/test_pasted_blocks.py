@@ -173,6 +173,12 @@ def test_a_complaint_ends_with_the_option_that_mends_it(complaints, name, cause,
 
 
 @pytest.mark.slow
+def test_a_block_with_noise_of_its_own_trains_only_if_it_says_so(recipe_with):
+    assert "set `draws = True`" in refusal(check_activations, recipe_with(block("Masks")))
+    check_activations(recipe_with(block("MasksOnPurpose")))
+
+
+@pytest.mark.slow
 def test_what_no_option_mends_is_named(complaints, recipe_with):
     assert "returns a tuple" in complaints(block("WithLoss"))[0]
     assert "self.wi.offsets is a tensor" in complaints(block("LooseTensor"))[0]

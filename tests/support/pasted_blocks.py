@@ -44,6 +44,10 @@ class Masks(CallsDropout):
         return F.gelu(h) * (torch.rand_like(h) >= self.rate * self.training)
 
 
+class MasksOnPurpose(Masks):
+    draws = True
+
+
 class OpenWidth(Plain):
     def __init__(self, in_features: int, hidden_features: int | None = None, act_layer: type[nn.Module] = nn.GELU):
         super().__init__(in_features, hidden_features or in_features)

@@ -103,8 +103,16 @@ def test_each_epoch_is_reported_until_the_run_no_longer_improves(encoder, tmp_pa
     assert re.search(r"epoch  1 of 20  loss \S+  pearson \S+  \d+ s left", messages[0])
 
 
-def test_unknown_tokens_are_warned_of_once_and_the_tokenizer_is_read_once(encoder, tmp_path):
+def test_a_task_that_the_tokenizer_cannot_read_is_refused_before_training(encoder, tmp_path):
     chinese = replace(toy_data(), evaluation={"dev": [Example(f"the 河{'流' * i}", None, i % 2) for i in range(8)]})
+    (plan,) = plans(encoder, tmp_path, seeds=1, data=chinese)
+    assert "60.0% are unknown to the tokenizer" in refusal(list, training.finetune([plan]))
+    assert not plan.run.folder.exists()
+
+
+def test_unknown_tokens_are_warned_of_once_and_the_tokenizer_is_read_once(encoder, tmp_path):
+    examples = [Example(f"{'the ' * (8 + i)}河", None, i % 2) for i in range(8)]
+    chinese = replace(toy_data(), evaluation={"dev": examples})
     messages = []
     text.load_tokenizer_once.cache_clear()
     with sent_to(messages.append):

@@ -4,9 +4,8 @@ With a whitening basis, any optimiser takes whitened steps.
 """
 
 import functools
-import warnings
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, Self
 
 import torch
 from torch import Tensor, nn
@@ -17,7 +16,6 @@ from actbench.activations.swapping.sharding import Host, in_dtype_of_group
 # Fills the buffer of a coefficient's name, so that a dict made from `named_buffers` is not mistaken for an edit.
 # NaN would fail a program's checks of its buffers. 16 bits hold this number exactly.
 NO_VALUE = -24576.0
-CAST_TOO_LATE = "cast the model before actbench.swap: in 16 bits, small steps of the coefficients are rounded away"
 
 
 class Coordinates(nn.Module):
@@ -47,11 +45,19 @@ class Coordinates(nn.Module):
             self.host = None  # FSDP sets it again in every step
         super().__setattr__(name, value)
 
+    def _apply(self, fn: Callable[[Tensor], Tensor], recurse: bool = True) -> Self:
+        """Keeps the offset's precision through `model.bfloat16()`, which would round its small steps away."""
+
+        def without_rounding(tensor: Tensor) -> Tensor:
+            new = fn(tensor)
+            is_offset = tensor is self.offset or tensor is self.offset.grad
+            is_rounded = new.dtype != tensor.dtype and new.dtype in LOW_PRECISION
+            return tensor.to(new.device) if is_offset and is_rounded else new
+
+        return super()._apply(without_rounding, recurse)
+
     def forward(self) -> dict[str, Tensor]:
         """The coefficients by name, in at least fp32."""
-        was_cast = self.origin.dtype in LOW_PRECISION and self.offset.dtype in LOW_PRECISION
-        if was_cast and self.training and not torch.compiler.is_compiling():
-            warnings.warn(CAST_TOO_LATE, stacklevel=1)
         parts = self.joined(gathered(self.offset), **self.constants()).split(self.sizes)
         return {name: part.view(self.shapes[name]) for name, part in zip(self.shapes, parts, strict=True)}
 

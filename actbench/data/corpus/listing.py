@@ -68,7 +68,7 @@ def expand(patterns: list[str]) -> list[Path]:
         by_real_path = of_pattern | by_real_path
     if problems:
         raise BadInput(problems)
-    _warn_of_unread_folders(skipped_folders, by_real_path.values())
+    _check_no_folder_is_left_out(skipped_folders, by_real_path.values())
     return sorted(by_real_path.values(), key=str)
 
 
@@ -82,15 +82,16 @@ def _matches(path: Path) -> list[Path]:
     return [root / name for name in sorted(names)]
 
 
-def _warn_of_unread_folders(skipped: Iterable[Path], files: Iterable[Path]) -> None:
-    """Warns of the skipped folders that are not empty, and from which no pattern has taken a file."""
+def _check_no_folder_is_left_out(skipped: Iterable[Path], files: Iterable[Path]) -> None:
+    """Raises BadInput for a skipped folder that is not empty, and from which no pattern has taken a file."""
     unread = set(skipped)
     for folder in {file.parent for file in files}:
         unread -= {folder, *folder.parents}
     with_content = [folder for folder in unread if any(folder.glob("[!.]*"))]
     if with_content:
-        message = f"a glob that matches files skips folders: {len(with_content):,} skipped, first {min(with_content)}"
-        log.warning(f"{message} (name them too, or descend with **)")
+        message = f"a glob matches both files and folders, such as {min(with_content)}"
+        hint = "to read the folders too, end it with **; for the files alone, give their extension, as in *.txt"
+        raise BadInput(Problem(message, key="corpus.files", hint=hint))
 
 
 def _files_in(folder: Path) -> list[Path]:

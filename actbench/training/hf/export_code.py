@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stderr
+from copy import deepcopy
 from io import StringIO
 from string import Template
 from typing import Any
@@ -50,6 +51,8 @@ $starts]
 # For each layer, its function and its tensors: shape, type, whether it is learned, and its index in STARTS.
 LAYERS = [
 $layers]
+# False if the original has its own backward pass, noise or running statistics, which a graph does not hold.
+IS_TRAINABLE = $is_trainable
 
 
 class Activation(nn.Module):
@@ -73,6 +76,8 @@ class Activation(nn.Module):
             fill(getattr(self, name), torch.tensor(values, dtype=dtype, device="cpu"))
 
     def forward(self, *inputs):
+        if self.training and torch.is_grad_enabled() and not IS_TRAINABLE:
+            raise RuntimeError("this export's activation is for inference, since it would train in another way")
         self.device = inputs[0].device
         tensors = [*(getattr(self, name) for name in self.tensors), *(x.flatten(0, -2) for x in inputs)]
         (y,) = self.function(self, *(x.float() if x.is_floating_point() else x for x in tensors))
@@ -144,8 +149,10 @@ def write_code(
     starts: dict[str, int] = {}  # indices by JSON text
     layers: list[str] = []
     coefficients: dict[str, Tensor] = {}
+    is_trainable = True
     for number, (activation, new) in enumerate(zip(trained, untrained, strict=True)):
         program = _graph(activation, width)
+        is_trainable = is_trainable and _trains_alike(activation, program, width)
         initial = dict(new.named_parameters(remove_duplicate=False)) | dict(new.named_buffers(remove_duplicate=False))
         declared = {}
         for path, tensor in _tensors(program).items():
@@ -162,6 +169,7 @@ def write_code(
         functions="\n\n\n".join(definitions),
         starts="".join(f"    {start!r},\n" for start in starts),
         layers="".join(layers),
+        is_trainable=is_trainable,
         key=setting[0],
         placeholder=setting[1],
         layer=names.layer.partition(".")[2],
@@ -226,6 +234,25 @@ def _graph(activation: Activation, width: int) -> torch.export.ExportedProgram:
         hint = "torch.export must make one graph of it: use torch.where in the place of `if`, and no autocast"
         raise BadInput(Problem(f"cannot be exported: {error_text(error)}", key="model.activation", hint=hint)) from None
     return program
+
+
+def _trains_alike(activation: Activation, program: torch.export.ExportedProgram, width: int) -> bool:
+    """Whether a training step through the graph gives the original's outputs, gradients and buffers."""
+    inputs = torch.randn(1 + activation.gated, 64, width, generator=torch.Generator().manual_seed(0))
+
+    def after_step(module: nn.Module) -> list[Tensor]:
+        x = inputs.clone().requires_grad_()
+        with torch.enable_grad(), torch.random.fork_rng([]):
+            y = module([part.clone() for part in x])
+            learned = [x, *(parameter for parameter in module.parameters() if parameter.requires_grad)]
+            loss = (y * inputs[0].flip(0)).sum() + 0 * x.sum()  # the last term is for a y that has no gradient
+            return [y, *torch.autograd.grad(loss, learned, materialize_grads=True)]
+
+    original = _Compute(deepcopy(activation)).train()
+    expected, got = after_step(original), after_step(program.module())
+    keeps_buffers = all(map(torch.equal, original.buffers(), activation.buffers()))
+    pairs = zip(expected, got, strict=True)
+    return keeps_buffers and all(torch.allclose(a, b, rtol=1e-3, atol=1e-3, equal_nan=True) for a, b in pairs)
 
 
 def _tensors(program: torch.export.ExportedProgram) -> dict[str, Tensor]:

@@ -42,7 +42,15 @@ from actbench.training.trainer.checks import (
 from actbench.training.trainer.data import PretrainingData, is_whole_epoch
 from actbench.training.trainer.module import TrainingModule
 from actbench.training.trainer.record import check_names_no_code, edited_activations, note_departure, uncompiled_name
-from actbench.training.trainer.watch import Watch, gradient_norm, optimizer_settings
+from actbench.training.trainer.watch import (
+    Watch,
+    described,
+    gradient_norm,
+    just_before_update,
+    optimizer_settings,
+    users_callbacks,
+    weight_norms,
+)
 from actbench.training.warm_start import follows_a_swap
 
 # The `trust_code` of a running `load_from_checkpoint`, else None. Lightning hands a constructor only the arguments
@@ -114,7 +122,8 @@ class PretrainingModule(TrainingModule):
             check_activations(self.recipe)
         warn_of_unsafe_arguments(trainer, self._arguments)
         self._check_modules()
-        self._watch = Watch(self._name_with_arguments)
+        arguments = {name: value for name, value in self._arguments.items() if name != "vocab_size"}
+        self._watch = Watch(described(self, arguments), users_callbacks(trainer))
         is_untrained = not self._record.keys() & {"recipe", "seconds"}
         if is_untrained and (_checksums(self.model), _frozen(self.model)) != self._as_built:
             note_departure(self._record, "its weights were changed or frozen before training")
@@ -152,6 +161,7 @@ class PretrainingModule(TrainingModule):
         self._first_step = self.global_step
         self._unrecorded.clear()
         self._watch.note("optimiser", optimizer_settings(trainer.optimizers[0]))
+        self._watch.note("weights", weight_norms(self.model))
         if not trainer.ckpt_path and record.keys() & {"recipe", "seconds"}:
             note_departure(record, "it was trained in several fits")
             record.update({"rows": [], "seconds": 0.0, "timed_steps": 0})
@@ -183,7 +193,7 @@ class PretrainingModule(TrainingModule):
             self._step_began = time.perf_counter()
         super().on_train_batch_start(batch, batch_idx)
 
-    # These five only watch a step.
+    # These only watch a step.
 
     def begin_step(self, optimizer: Optimizer, *arguments: Any, **keywords: Any) -> None:
         self._watch.check("optimiser", optimizer_settings(optimizer), self._record)
@@ -214,19 +224,18 @@ class PretrainingModule(TrainingModule):
         self._watch.note("gradients", gradient_norm(self.parameters()))
         return norm
 
-    def configure_gradient_clipping(self, optimizer: Optimizer, *arguments: Any, **keywords: Any) -> None:
-        """Lightning calls this last before the update, after every `on_before_optimizer_step`."""
-        super().configure_gradient_clipping(optimizer, *arguments, **keywords)
+    def _check_update(self, optimizer: Optimizer) -> None:
         self._watch.check("gradients", gradient_norm(self.parameters()), self._record)
         self._watch.check("optimiser", optimizer_settings(optimizer), self._record)
+        self._watch.check("weights", weight_norms(self.model), self._record)
 
     def take_step(self, optimizer: Optimizer) -> None:
         """Raises BadInput rather than take a step on a part of the recipe's batch, or on more."""
         if not self.trainer.fast_dev_run:
             check_whole_step(self.recipe, len(self.losses))
-        super().take_step(optimizer)
-        if self._watch.is_unchecked("gradients"):  # a subclass has replaced `configure_gradient_clipping`
-            self._watch.depart("clipping", self._record)
+        with just_before_update(self.trainer.optimizers[0], self._check_update):
+            super().take_step(optimizer)
+        self._watch.note("weights", weight_norms(self.model))
         self._watch.note("optimiser", optimizer_settings(self.trainer.optimizers[0]))
         self._record_step(self.global_step + 1)
 
@@ -270,6 +279,8 @@ class PretrainingModule(TrainingModule):
         self._record["peak_memory_bytes"] = peak
         self._record["has_other_modules"] = _kinds_of_modules(self.model) != self._kinds
         checkpoint["hyper_parameters"] = self._arguments
+        if self._stage == "fit" and self._watch.has_changed("weights", weight_norms(self.model)):
+            self._watch.depart("weights", self._record)
         if self._stage != "fit" and self._as_trained not in (None, _checksums(self.model)):
             note_departure(self._record, "its weights were changed after training")
             # What was measured at the last step is no longer true, so the import measures again.
@@ -281,6 +292,8 @@ class PretrainingModule(TrainingModule):
         """Notes the weights that a fit has left."""
         super().teardown(stage)
         if stage == "fit":
+            if self._watch.has_changed("weights", weight_norms(self.model)):
+                self._watch.depart("weights", self._record)
             self._as_trained = _checksums(self.model)
 
     @property
@@ -291,13 +304,6 @@ class PretrainingModule(TrainingModule):
             if isinstance(value, Recipe) or (name == "recipe" and isinstance(value, Mapping)):
                 arguments[name] = self.recipe.model_dump(mode="json")
         return arguments
-
-    @property
-    def _name_with_arguments(self) -> str:
-        """Such as "Penalised(weight=0.1)": one subclass with two weights of a penalty trains in two ways."""
-        numbers = {name: value for name, value in self._arguments.items() if isinstance(value, int | float)}
-        arguments = ", ".join(f"{name}={value}" for name, value in numbers.items() if name != "vocab_size")
-        return f"{type(self).__name__}({arguments})" if arguments else type(self).__name__
 
     def _check_modules(self) -> None:
         """Warns before the first step if the model is no longer made as the recipe says."""

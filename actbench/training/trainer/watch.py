@@ -1,24 +1,29 @@
 """Observes whether the steps of a fit are the recipe's.
 
-A subclass, a hook or a callback may add a penalty to the loss, edit the gradients, or change the optimiser. Such a
-training is no pair of a plain one. The names of the overridden methods cannot tell, because most of them only log. So
-the module notes what its own code has made, and compares that with what the Trainer then uses.
+A subclass, a hook or a callback may add a penalty to the loss, edit the gradients or the weights, or change the
+optimiser. Such a training is no pair of a plain one. The names of the overridden methods cannot tell, because most of
+them only log. So the module notes what its own code has made, and compares that with what the Trainer then uses.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
 
 import torch
+from lightning.pytorch import Trainer
 from torch import Tensor, nn
 from torch.optim import Optimizer
+from torch.utils.hooks import RemovableHandle
 
+from actbench.activations import Activation
 from actbench.training.trainer.record import Record, note_departure
 
 
 class Watch:
     """Notes values by what they are, such as "loss", and adds a departure to the record when one has changed."""
 
-    def __init__(self, module_name: str):
-        self.module_name = module_name  # so that two subclasses with other losses are no pair either
+    def __init__(self, module_name: str, callback_names: Sequence[str] = ()):
+        # A departure names its possible causes, so that two trainings that depart in different ways are no pair either.
+        self.suspects = f"{module_name} or {' or '.join(callback_names) or 'a callback'}"
         self._noted: dict[str, object] = {}
 
     def note(self, what: str, value: object) -> None:
@@ -29,11 +34,45 @@ class Watch:
         if not _are_equal(self._noted.pop(what, None), value):
             self.depart(what, record)
 
-    def is_unchecked(self, what: str) -> bool:
-        return what in self._noted
+    def has_changed(self, what: str, value: object) -> bool:
+        """Whether the value differs from one that was noted and is not checked yet."""
+        return what in self._noted and not _are_equal(self._noted[what], value)
 
     def depart(self, what: str, record: Record) -> None:
-        note_departure(record, f"{self.module_name} or a callback changed its {what}")
+        note_departure(record, f"{self.suspects} changed its {what}")
+
+
+def described(owner: object, settings: Mapping[str, object]) -> str:
+    """Such as "Penalised(weight=0.1)": one class with two weights of a penalty trains in two ways."""
+    numbers = ", ".join(f"{name}={value}" for name, value in settings.items() if isinstance(value, int | float))
+    return f"{type(owner).__name__}({numbers})" if numbers else type(owner).__name__
+
+
+def users_callbacks(trainer: Trainer) -> list[str]:
+    """Describes the callbacks that are not Lightning's own."""
+    callbacks = [each for each in trainer.callbacks if not type(each).__module__.startswith("lightning.")]
+    return [described(callback, vars(callback)) for callback in callbacks]
+
+
+def just_before_update(optimizer: Optimizer, check: Callable[[Optimizer], None]) -> RemovableHandle:
+    """Has `check` called after the step's closure, in which Lightning runs its last hooks and clips the gradients."""
+
+    def add_check(_: Optimizer, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[Any, Any]:
+        def closure() -> object:
+            loss = keywords["closure"]() if "closure" in keywords else None
+            check(optimizer)
+            return loss
+
+        return arguments, {**keywords, "closure": closure}
+
+    return optimizer.register_step_pre_hook(add_check)
+
+
+def weight_norms(model: nn.Module) -> Tensor:
+    """They stand for the weights. The activations' coefficients are left out, since some clamp themselves."""
+    activations = [module for module in model.modules() if isinstance(module, Activation)]
+    coefficients = {coefficient for activation in activations for coefficient in activation.parameters()}
+    return torch.stack([weight.detach().norm() for weight in model.parameters() if weight not in coefficients])
 
 
 def gradient_norm(parameters: Iterable[nn.Parameter]) -> Tensor:

@@ -178,9 +178,12 @@ def test_coefficients_stay_in_fp32_in_a_model_in_bf16(cast_first):
     with torch.autocast("cpu"):
         assert raf.numerator.dtype == torch.float32 and torch.equal(raf.numerator, start)
     assert logits(model, batch).dtype == torch.bfloat16
-    if not cast_first:
-        with pytest.warns(UserWarning, match="cast the model before"):
-            model.train()(**batch)
+    offset = raf.swap_coordinates.offset
+    optimizer = torch.optim.SGD([offset], lr=1.0)
+    for step in (1.0, 1e-4):  # bf16 would round the second step away
+        offset.grad = torch.full_like(offset, -step)
+        optimizer.step()
+    assert offset[0].item() == pytest.approx(1.0001, abs=1e-6)
 
 
 @pytest.mark.slow

@@ -54,6 +54,16 @@ class Bounded(torch.nn.Module):
             self.c.clamp_(0, 3)
         return self.a * x.relu() + self.b * x.tanh() + (x + self.c + self.shift).sin()
 
+class Step(torch.autograd.Function):
+    forward = staticmethod(lambda context, x: (x > 0).float())
+    backward = staticmethod(lambda context, gradient: gradient)
+
+class StraightThrough(torch.nn.Module):
+    surrogate_gradient = True
+
+    def forward(self, x):
+        return Step.apply(x)
+
 def branching(x):
     return x.relu() if x.isfinite().all() else x
 """
@@ -164,8 +174,21 @@ def test_a_users_buffers_and_constants_start_as_they_do_here(tmp_path, name):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", ["raf", "poly_norm", "mine.py:Awkward", "mine.py:StraightThrough"])
+def test_an_export_trains_only_if_its_gradient_is_the_originals(tmp_path, name):
+    copy = exported(swapped(tmp_path, "gpt2", f"{{name: {name}}}"), tmp_path / "copy")
+    assert copy(IDS).logits.isfinite().all()
+    if name.endswith("StraightThrough"):
+        with pytest.raises(RuntimeError, match="is for inference"):
+            copy.train()(IDS)
+    else:
+        copy.train()(IDS, labels=IDS).loss.backward()
+        assert copy.transformer.h[0].mlp.c_fc.weight.grad.norm() > 0
+
+
+@pytest.mark.slow
 def test_coefficients_that_are_clamped_in_place_stay_clamped_and_learn(tmp_path):
-    copy = exported(swapped(tmp_path, "gpt2", "{name: mine.py:Bounded}"), tmp_path / "copy")
+    copy = exported(swapped(tmp_path, "gpt2", "{name: mine.py:Bounded}"), tmp_path / "copy").train()
     coefficients = list(copy.transformer.h[0].mlp.act.parameters())
     for coefficient in coefficients:
         coefficient.data.fill_(9)

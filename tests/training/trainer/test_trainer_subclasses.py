@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import torch
 from lightning.pytorch import Trainer
-from lightning.pytorch.callbacks import LambdaCallback
+from lightning.pytorch.callbacks import Callback, LambdaCallback
 
 from actbench import PretrainingData, PretrainingModule
 from actbench.config import load_recipe
@@ -157,6 +157,31 @@ class OwnClipping(PretrainingModule):
         self.clip_gradients(optimizer, 1e-9, "value")
 
 
+class LateClipping(PretrainingModule):
+    def configure_gradient_clipping(self, optimizer, *arguments, **keywords):
+        super().configure_gradient_clipping(optimizer, *arguments, **keywords)
+        torch.nn.utils.clip_grad_value_(self.parameters(), 1e-9)
+
+
+class Shrinking(PretrainingModule):
+    def on_train_batch_end(self, *arguments):
+        super().on_train_batch_end(*arguments)
+        self.model.tokens.weight.data.mul_(0.9)
+
+
+class Shrink(Callback):
+    def __init__(self, factor):
+        self.factor = factor
+
+    def on_train_batch_start(self, trainer, module, *_):
+        module.model.tokens.weight.data.mul_(self.factor)
+
+
+def test_a_callback_that_edits_the_weights_is_named_with_its_numbers(file):
+    fitted(PretrainingModule(load_recipe(file)), callbacks=[Shrink(0.5)])
+    assert imported().info["data"]["departures"] == ["PretrainingModule or Shrink(factor=0.5) changed its weights"]
+
+
 class Reversed(PretrainingModule):
     def on_after_batch_transfer(self, batch, dataloader_idx):
         return {**batch, "tokens": batch["tokens"].flip(1)}
@@ -174,7 +199,9 @@ class Reversed(PretrainingModule):
         (LateEdit, "gradients"),
         (BetweenSteps, "optimiser"),
         (Freezing, "frozen weights"),
-        (OwnClipping, "clipping"),
+        (OwnClipping, "gradients"),
+        (LateClipping, "gradients"),
+        (Shrinking, "weights"),
         (Reversed, "batches"),
     ],
 )
