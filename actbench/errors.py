@@ -42,10 +42,6 @@ def redraws() -> bool:
 Say = Callable[[str], None]  # takes a line of text for the user, as `say` and `print` do
 
 
-def silent(message: str) -> None:
-    """Says nothing."""
-
-
 @dataclass(frozen=True)
 class Problem:
     """One thing wrong with something the user gave.

@@ -60,8 +60,3 @@ def counts_of(name: str, *changes: str) -> dict[str, int]:
 def seconds(name: str, card: str) -> float:
     """The estimated time of a recipe on one such card."""
     return counts_of(name)["flops"] / (UTILISATION * PEAK_TFLOPS[card] * 1e12)
-
-
-def millions(name: str, *changes: str) -> str:
-    """A small recipe's parameters, as in "0.43 M"."""
-    return f"{counts_of(name, *changes)['parameters'] / 1e6:.2g} M"

@@ -18,7 +18,6 @@ from actbench.analysis.from_runs import Tuned, failures_in, observations_of, tun
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
 from actbench.analysis.observations import Observation, Obstacle
-from actbench.analysis.observations import sizes_differ as sizes_differ
 from actbench.analysis.quantities import MAIN, Quantity, main_quantity, values_of
 from actbench.analysis.statistics import Difference, Spread, paired_difference, spread, t_test
 from actbench.analysis.suites import Suite, SuiteVariant, suites

@@ -128,7 +128,8 @@ def _unequal_budgets(treatment: Sequence[Observation], baseline: Sequence[Observ
         if spent and baseline_spent:
             known[unit] = spent, baseline_spent
     seconds = known.pop("seconds", None)
-    if not known or (seconds and math.isclose(*seconds, rel_tol=TIME_TOLERANCE)):
+    are_all_timed = all(each.budget.seconds for each in (*treatment, *baseline))
+    if not known or (seconds and are_all_timed and math.isclose(*seconds, rel_tol=TIME_TOLERANCE)):
         return
     unit, (spent, baseline_spent) = next(iter(known.items()))
     off_by_one = 1 if unit == "steps" else 0  # some trainers count from zero
@@ -144,6 +145,6 @@ def _unequal_conditions(observations: Sequence[Observation]) -> Iterator[str]:
 
 
 def _mean(values: Sequence[float | None]) -> float | None:
-    """None unless every run has a value."""
+    """The mean of the known values; None if there is none."""
     known = [value for value in values if value is not None]
-    return fmean(known) if len(known) == len(values) else None
+    return fmean(known) if known else None

@@ -206,6 +206,7 @@ def plan(
     """
     from actbench.study.estimate import estimate
     from actbench.study.pairing import warn_of_few_seeds
+    from actbench.study.run import check_memory
 
     graph = study.open(only, seeds)
     total = estimate(graph, jobs)
@@ -216,6 +217,10 @@ def plan(
     sys.stdout.flush()  # so that the warning comes last, below a table of many screens
     if seeds is None:
         warn_of_few_seeds(graph)
+    try:
+        check_memory(graph)
+    except BadInput as error:  # the plan may be for a cluster
+        log.warning(f"`study run` would refuse to train here: {error}")
 
 
 def _print_estimate(total: StudyCost) -> None:

@@ -24,7 +24,6 @@ from actbench.config.identity import recipe_identity
 from actbench.config.model import NO_FEED_FORWARD, ActivationSpec, BertSection, GptSection, Model
 from actbench.config.optimizer import (
     ActivationOptimizer,
-    ActivationOptimizerOverride,
     OptimizerSection,
     ScheduleSection,
 )
@@ -32,7 +31,6 @@ from actbench.config.section import Fraction, Integer, Positive, PositiveFloat, 
 
 __all__ = [
     "ActivationOptimizer",
-    "ActivationOptimizerOverride",
     "ActivationSpec",
     "BertSection",
     "GptSection",
@@ -100,7 +98,7 @@ class BudgetSection(Section):
     tokens: Positive | None = None
     """training tokens"""
     minutes: PositiveFloat | None = None
-    """minutes of training, without validation and the first step, which compiles"""
+    """minutes of training, without validation, the first step and any other step that compiles"""
 
 
 def _files(value: Any) -> Any:
@@ -168,7 +166,8 @@ class FinetuningSection(Section):
     """How a model that this recipe has pre-trained is fine-tuned."""
 
     lr: PositiveFloat | None = None
-    """its learning rate, unless a fine-tuning gives one; null: RAFT's, which is too low for a small model"""
+    """its learning rate, unless a fine-tuning gives one; null: a GPT's by its width, and a BERT's as in RAFT,
+    which is too low for a small model"""
     length: Positive | None = None
     """the most tokens of an example, where that is more than `batch.length`; needs rotary positions"""
     center_scores: bool = False

@@ -4,10 +4,11 @@ Only hashes of the held-out data are kept in memory, and the training data strea
 their white space and case, so a copy is found however its lines are wrapped.
 
 - `HeldOutRows` finds copies of a task's examples.
-- `HeldOutText` finds copies of a corpus' documents, also inside longer texts, by their n-grams.
+- `HeldOutText` finds copies of a corpus' documents, also inside longer texts, by their n-grams and their sentences.
 """
 
 import hashlib
+import re
 import string
 from array import array
 from collections import Counter
@@ -20,12 +21,17 @@ NGRAM = 128  # bytes without white space: about 28 words, which two texts do not
 TOLERATED_SHARE = 0.02  # of a held-out text. Unrelated documents share some quotations and stock phrases
 BOILERPLATE = 10  # an n-gram that a corpus has more often is typical of it, as a licence or a footer is
 MAX_BOILERPLATE = 0.5  # of a held-out text. With more, the corpus is one text many times over
+MIN_SENTENCE = 24  # bytes without white space. Shorter sentences are shared by chance
+# Unrelated documents share many sentences, such as lines of code. A larger share means that a copy was shuffled.
+TOLERATED_SENTENCES = 0.3
 
 _WORD = 8  # bytes that are hashed as one number
 _HASHED_AT_ONCE = 1 << 15  # bytes, whose hashes fit into the processor's cache
 _MULTIPLIER = 0x9E3779B97F4A7C15
 _WEIGHTS = np.uint64(_MULTIPLIER) ** np.arange(NGRAM // _WORD, 0, -1, dtype=np.uint64)
 _WHITE_SPACE = string.whitespace.encode()
+_SENTENCE = re.compile(r"[^.!?\n]+[.!?\n]*|[.!?\n]+")  # a line's end counts as a sentence's
+_SENTENCE_ENDS = bytes.maketrans(b".!?", b"\n\n\n")
 
 Documents = Iterable[Iterable[str]]  # each in blocks, so that a long one need not be in memory as a whole
 
@@ -57,18 +63,25 @@ class HeldOutText:
 
     Each document is cut into n-grams, and those are looked for at every position of the training data. Documents that
     are shorter than an n-gram are found as whole documents, or where they follow one another in the same order.
+
+    Shuffling a text's lines breaks its n-grams, so its sentences are looked for too.
     """
 
     def __init__(self, documents: Documents):
         hashes = array("Q")
         spans = array("q")  # of each long document: its first n-gram, and the one after its last
         self._short_bytes: Counter[int] = Counter()  # by the hash of a short document
+        self._sentence_bytes: Counter[int] = Counter()  # by the hash of a sentence
         self._n_bytes = 0
         joined = b""  # short documents that do not fill an n-gram yet
         for blocks in documents:
             first = len(hashes)
             rest = end = b""
-            for text in map(_normalised, blocks):
+            for block in blocks:
+                for sentence in _sentences(block):
+                    if len(sentence) >= MIN_SENTENCE:
+                        self._sentence_bytes[hash(sentence)] += len(sentence)
+                text = _normalised(block)
                 self._n_bytes += len(text)
                 rest = _append_hashes(hashes, rest + text)
                 end = (end + text[-NGRAM:])[-NGRAM:]
@@ -84,6 +97,7 @@ class HeldOutText:
         self._hashes, self._in_order = np.unique(np.frombuffer(hashes, np.uint64), return_inverse=True)
         self._is_found = np.zeros(len(self._hashes), bool)
         self._found_short: set[int] = set()
+        self._found_sentences: set[int] = set()
         # A table of the hashes' first bits rules out most positions, several times as fast as a binary search does.
         n_bits = max(20, (16 * len(self._hashes)).bit_length())
         self._shift = np.uint64(64 - n_bits)
@@ -96,15 +110,20 @@ class HeldOutText:
         `ignore_boilerplate` suits a random split of one corpus, whose further documents would have that text too.
         """
         counts = np.zeros(len(self._hashes), np.int64)
-        self._found_short = set()
-        for chunk in _overlapping_chunks(self._noting_short(training)):
+        self._found_short, self._found_sentences = set(), set()
+        for chunk in _overlapping_chunks(self._noting_short_texts(training)):
             _, ngrams = self._matches(chunk)
             np.add.at(counts, ngrams, 1)
         self._is_found = counts > 0
         if ignore_boilerplate and self._share_of(counts > BOILERPLATE) <= MAX_BOILERPLATE:
             self._is_found &= counts <= BOILERPLATE
         of_short = sum(self._short_bytes[key] for key in self._found_short) / max(1, self._n_bytes)
-        return max(self._share_of(self._is_found), of_short)
+        of_sentences = sum(self._sentence_bytes[key] for key in self._found_sentences) / max(1, self._n_bytes)
+        share = max(self._share_of(self._is_found), of_short)
+        if of_sentences - share <= TOLERATED_SENTENCES:  # those in copied passages are counted already
+            self._found_sentences = set()
+            return share
+        return of_sentences
 
     def _share_of(self, is_chosen: np.ndarray) -> float:
         """Returns the share of the held-out text that some of its distinct n-grams make up."""
@@ -133,6 +152,8 @@ class HeldOutText:
             del flags[: len(text)]
             if hash(text) in self._found_short:
                 return ""
+            if self._found_sentences:
+                is_copied = bytearray(np.frombuffer(is_copied, bool) | self._is_in_found_sentence(block))
             return _without(block, np.frombuffer(is_copied, bool)) if True in is_copied else block
 
         for blocks in read():
@@ -140,6 +161,12 @@ class HeldOutText:
             yield cleaned_blocks
             for _ in cleaned_blocks:  # blocks that the caller has skipped have flags too
                 pass
+
+    def _is_in_found_sentence(self, block: str) -> np.ndarray:
+        """Returns a flag for each byte of the normalised block."""
+        sentences = _SENTENCE.findall(block)
+        is_found = [hash(_sentences(sentence)[0]) in self._found_sentences for sentence in sentences]
+        return np.repeat(np.array(is_found, bool), [len(_normalised(sentence)) for sentence in sentences])
 
     def _coverage(self, texts: Iterable[bytes]) -> Iterator[bytes]:
         """Yields a flag for each byte of the joined texts: whether it is in an n-gram that the last search found."""
@@ -157,11 +184,13 @@ class HeldOutText:
             yield is_covered[: 1 - NGRAM].tobytes()
         yield is_carried.tobytes()
 
-    def _noting_short(self, documents: Documents) -> Iterator[bytes]:
-        """Yields the normalised blocks, and notes the short held-out documents that come by."""
+    def _noting_short_texts(self, documents: Documents) -> Iterator[bytes]:
+        """Yields the normalised blocks, and notes the held-out sentences and short documents that come by."""
         for blocks in documents:
             beginning = b""
-            for text in map(_normalised, blocks):
+            for block in blocks:
+                self._found_sentences |= self._sentence_bytes.keys() & map(hash, _sentences(block))
+                text = _normalised(block)
                 beginning = (beginning + text[:NGRAM])[:NGRAM]
                 yield text
             if hash(beginning) in self._short_bytes:
@@ -180,6 +209,11 @@ class HeldOutText:
 def _normalised(text: str) -> bytes:
     """Returns the text in UTF-8, without ASCII white space and with ASCII letters in lower case."""
     return text.encode().lower().translate(None, _WHITE_SPACE)
+
+
+def _sentences(text: str) -> list[bytes]:
+    """Returns the text's sentences and lines, normalised and without their ends."""
+    return text.encode().lower().translate(_SENTENCE_ENDS, _WHITE_SPACE.replace(b"\n", b"")).split(b"\n")
 
 
 def _without(block: str, is_copied: np.ndarray) -> str:

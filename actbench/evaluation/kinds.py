@@ -27,7 +27,7 @@ def check_pretrained(run: Run) -> None:
 def check_decoder(run: Run) -> Run:
     """Returns the run. Raises BadInput unless it is a finished pre-training run of a decoder."""
     if run.kind == "pretrain" and run.info["recipe"]["model"]["family"] != "gpt":
-        hint = "give a run of family gpt; a BERT is fine-tuned: actbench finetune"
+        hint = "give a run of family gpt; to score a BERT on tasks: actbench finetune"
         raise BadInput(Problem(f"{run.id} is a BERT, and this needs a decoder", hint=hint))
     check_pretrained(run)
     return run

@@ -20,7 +20,7 @@ from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer import end_marks, load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
-from actbench.evaluation.training_data import tokens_of, trained_share, trainings
+from actbench.evaluation.training_data import share_in_files, tokens_of, trained_share, trainings
 from actbench.messages import log, muted
 from actbench.store import Run, identity_hash
 from actbench.store.run import HELD_OUT
@@ -113,6 +113,9 @@ class Text:
         shares = []
         for run in trainings(self.parent):
             share = trained_share(run, lambda: self._tokens.ids, self.identity["text"], is_held_out=not self.files)
+            if share is None and self.files:
+                with muted():
+                    share = share_in_files(run, self._source().facts)
             if share is not None:
                 shares.append(share)
         return max(shares, default=None)

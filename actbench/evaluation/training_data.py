@@ -1,12 +1,14 @@
 """Finds the tokens that a finished run was trained on, and how much of a text is among them."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, cast
 
 from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus
 from actbench.data import cache
 from actbench.data.corpus.builtin import how_to_restore
+from actbench.data.corpus.split_names import validation_files
 from actbench.data.facts import TokenFacts
 from actbench.data.tokens.contamination import share_in_training
 from actbench.data.tokens.packing import TokenData, cached_tokens, prepare
@@ -17,6 +19,8 @@ from actbench.evaluation.load import TOKENIZER
 from actbench.messages import muted
 from actbench.store import Run
 from actbench.store.lineage import lineage
+
+READ_UNTIL_0_7 = 200_000_000  # characters of one document, under `max_tokens`
 
 
 def trainings(run: Run) -> list[Run]:
@@ -52,6 +56,9 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
         with muted():
             data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction)
     if data.hash != tokens_hash(run):
+        with muted():
+            data = prepare(recipe.corpus, settings, recipe.validation.fraction, document_characters=READ_UNTIL_0_7)
+    if data.hash != tokens_hash(run):
         changed = "has changed since it was trained, or is now read or split differently"
         hint = "name a text with --corpus"
         if recipe.corpus.source == "builtin":
@@ -84,3 +91,34 @@ def trained_share(run: Run, text: Callable[[], Packed], text_hash: str, *, is_he
     share = share_in_training(text(), train, load(run.file(TOKENIZER)), ignore_boilerplate=is_held_out)
     cache.remember(key, str(share))
     return share
+
+
+def texts_of(run: Run) -> set[str]:
+    """Names what the run was trained on, as `training_texts` does."""
+    data: Mapping[str, Any] = run.info["data"]
+    corpus = data.get("corpus", {})
+    return training_texts(corpus.get("parts", [corpus]))
+
+
+def training_texts(sources: Iterable[Mapping[str, Any]]) -> set[str]:
+    """Names what the sources give to train on: a file by its hash, a data set by its ID, or the built-in corpus."""
+    texts = set()
+    for source in sources:
+        if "files" not in source:
+            texts.add(f"{source.get('source')} {source.get('dataset')}")
+            continue
+        held_out = held_out_files(source)
+        texts |= {file["sha256"] for number, file in enumerate(source["files"]) if number not in held_out}
+    return texts
+
+
+def held_out_files(source: Mapping[str, Any]) -> tuple[int, ...]:
+    """Returns the indices of the files that are held out for their names."""
+    return validation_files([Path(file["path"]) for file in source.get("files", ())])
+
+
+def share_in_files(run: Run, source: Mapping[str, Any]) -> float | None:
+    """Estimates `trained_share` for a run whose tokens are gone, by the hashes of files; None if they share none."""
+    sizes = {file["sha256"]: Path(file["path"]).stat().st_size for file in source.get("files", ())}
+    n_trained = sum(sizes[sha256] for sha256 in sizes.keys() & texts_of(run))
+    return n_trained / sum(sizes.values()) if n_trained else None

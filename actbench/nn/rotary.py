@@ -15,7 +15,9 @@ class Rotary(nn.Module):
 
     def __init__(self, d_head: int, length: int, theta: float):
         super().__init__()
-        # On the CPU even while a model is only being counted: arithmetic on the meta device imports the compiler.
+        # A model on the meta device is only being counted, and arithmetic there would import the compiler.
+        if torch.get_default_device().type == "meta":
+            length = 0
         positions = torch.arange(length, dtype=torch.float64, device="cpu")
         channels = torch.arange(0, d_head, 2, dtype=torch.float64, device="cpu")
         self.frequency = theta ** (-channels / d_head)  # (C/2,), fastest first
@@ -36,6 +38,5 @@ class Rotary(nn.Module):
             cos, sin = cos[..., half:], sin[..., half:]
             return torch.cat((first * cos - second * sin, second * cos + first * sin), dim=-1).to(x.dtype)
         # The same numbers, bit for bit. Uncompiled, arithmetic on half a head at a time is too short to be vectorised.
-        # With the added mask in `_weights`, this makes a step of nano/gpt 1.09 times as fast on one core of a Xeon.
         whole = x.float().contiguous()
         return (whole * cos + whole.roll(half, dims=-1) * sin).to(x.dtype)

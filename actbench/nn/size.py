@@ -72,7 +72,9 @@ class _WithoutInitialization(TorchFunctionMode):
     def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
         if getattr(function, "__module__", None) == nn.init.__name__:
-            return args[0] if args else kwargs["tensor"]
+            tensor = args[0] if args else kwargs["tensor"]
+            if tensor.is_meta:  # a user's activation is built with real values, which its constructor may read
+                return tensor
         return function(*args, **kwargs)
 
 

@@ -110,6 +110,7 @@ def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object
         "status": f"failed: {run.failure}" if run.status == "failed" else run.status,
         "result": result,
         "seconds": run.summary["seconds"] if finished else None,
+        "parameters": run.info.get("model", {}).get("parameters"),
         "baseline_run": partner.id if partner else None,
         "recipe_difference": [{"key": each["key"], "baseline": each["a"], "run": each["b"]} for each in changes],
         "_result": None if result is None else f"{result:.{scale_of(run.task).digits}f}{mark}",

@@ -26,6 +26,8 @@ from actbench.study.reading.added import record_added
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.selection import select
 from actbench.study.tasks import Task, TaskResult
+from actbench.training.plan import Plan
+from actbench.training.runtime.footprint import check_model_fits
 from actbench.training.runtime.signals import interruptible
 
 STOPPED = "study stopped; the same command resumes from here"
@@ -52,6 +54,14 @@ class Stated(Section):
     statements: Annotated[tuple[Statement, ...], Field(min_length=1)]
 
 
+def check_memory(graph: Graph) -> None:
+    """Raises BadInput if the model of an unfinished pre-training run cannot be trained on this machine."""
+    for node in graph.nodes:
+        for plan in node.plans:
+            if isinstance(plan, Plan) and Run(plan.folder).manifest is None:
+                check_model_fits(plan.recipe, plan.hardware, plan.model["parameters"])
+
+
 def run_study(
     graph: Graph,
     launcher: Launcher,
@@ -75,6 +85,7 @@ def run_study(
     part, finished = select(graph, only, seeds), len(graph.finished())
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         check_device(part)
+        check_memory(part)
     statements = _statements(graph, finished, record=True)
     record_added(graph.added, graph.folder)
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None

@@ -1,15 +1,23 @@
 """Further training never validates on text that an earlier run of the same model was trained on."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from actbench.config import Recipe
-from actbench.data.corpus.split_names import validation_files
 from actbench.data.held_out import TOLERATED_SHARE
 from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe, source_facts
 from actbench.errors import BadInput, Problem
-from actbench.evaluation.training_data import tokens_hash, tokens_of, trained_share, trainings
+from actbench.evaluation.training_data import (
+    held_out_files,
+    share_in_files,
+    texts_of,
+    tokens_hash,
+    tokens_of,
+    trained_share,
+    training_texts,
+    trainings,
+)
 from actbench.messages import NOTICE, log
 from actbench.store import Run
 from actbench.store.lineage import parent_of
@@ -25,8 +33,8 @@ def prepare_with_parent(recipe: Recipe, runs: Path) -> tuple[Recipe, TokenData, 
         return recipe, *prepare_recipe(recipe)
     ancestors = trainings(parent)
     sources = source_facts(recipe.corpus)
-    relatives = [run for run in ancestors if _texts_of(run) & _training_texts(sources)]
-    if relatives and not all(map(_held_out_files, sources)):
+    relatives = [run for run in ancestors if texts_of(run) & training_texts(sources)]
+    if relatives and not all(map(held_out_files, sources)):
         recipe = _with_fraction_of(relatives[0], recipe)
     tokens, sets = prepare_recipe(recipe)
 
@@ -52,8 +60,8 @@ def _with_fraction_of(run: Run, recipe: Recipe) -> Recipe:
 def _has_same_corpus(run: Run, recipe: Recipe, sources: list[dict[str, Any]]) -> bool:
     """Whether the recipe reads the run's texts in the same way, wherever the files are now."""
     is_read_alike = run.recipe.identity().get("corpus") == recipe.identity().get("corpus")
-    has_own_split = any(map(_held_out_files, sources))
-    return is_read_alike and not has_own_split and _texts_of(run) == _training_texts(sources)
+    has_own_split = any(map(held_out_files, sources))
+    return is_read_alike and not has_own_split and texts_of(run) == training_texts(sources)
 
 
 def _with_split_of(run: Run, tokens: TokenData) -> TokenData:
@@ -74,7 +82,8 @@ def _held_out_share(run: Run, tokens: TokenData) -> float | None:
 
 
 def _share_of_set(run: Run, text: ValidationSet) -> float | None:
-    return trained_share(run, lambda: text.tokens, text.facts["hash"])
+    share = trained_share(run, lambda: text.tokens, text.facts["hash"])
+    return share_in_files(run, text.facts["corpus"]) if share is None else share
 
 
 def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -> None:
@@ -82,31 +91,10 @@ def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -
     for key, share in shares.items():
         if share is not None and share > TOLERATED_SHARE:
             message = f"{run.id} was trained on {share:.0%} of the validation text"
-            raise BadInput(Problem(message, key=key, hint="validate on other text, as a valid.txt beside train.txt"))
+            hint = "validate on other text, as a valid.txt beside train.txt; to add text to its corpus, use a mixture"
+            raise BadInput(Problem(message, key=key, hint=hint))
     if is_relative and shares["corpus"] is None:
         message = f"{run.id} has read a part of this corpus, and its own corpus is needed to tell which text"
         raise BadInput(Problem(message, key="corpus", hint="restore that corpus, or copy the cache that has it"))
     if None in shares.values():
         log.log(NOTICE, f"the corpus of {run.id} is not on this machine, so it is not searched for validation text")
-
-
-def _texts_of(run: Run) -> set[str]:
-    data: Mapping[str, Any] = run.info["data"]
-    corpus = data.get("corpus", {})
-    return _training_texts(corpus.get("parts", [corpus]))
-
-
-def _training_texts(sources: Iterable[Mapping[str, Any]]) -> set[str]:
-    """Names what the sources give to train on: a file by its hash, a data set by its ID, or the built-in corpus."""
-    texts = set()
-    for source in sources:
-        if "files" not in source:
-            texts.add(f"{source.get('source')} {source.get('dataset')}")
-            continue
-        held_out = _held_out_files(source)
-        texts |= {file["sha256"] for number, file in enumerate(source["files"]) if number not in held_out}
-    return texts
-
-
-def _held_out_files(source: Mapping[str, Any]) -> tuple[int, ...]:
-    return validation_files([Path(file["path"]) for file in source.get("files", ())])

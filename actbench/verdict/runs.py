@@ -67,6 +67,7 @@ class LoggedRun:
     fingerprint: int | None = None  # equal for two copies of a run
     cautions: list[str] = field(default_factory=list)
     fault: str = ""  # why it is left out
+    has_empty_result: bool = False  # in a table's row, which is how pandas writes NaN
     failure: Literal["diverged", "crashed"] | None = None  # a fault that may be the variant's own
     is_side_file: bool = False  # and so no run at all
 
@@ -106,6 +107,14 @@ def parse_number(cell: str, where: str) -> float | None:
         return float(cell.replace(",", ".").replace("\N{MINUS SIGN}", "-"))
     except ValueError:
         raise BadInput(Problem(f"'{cell}' is not a number", where, hint="write it as in 1234.5")) from None
+
+
+def parse_size(cell: str, where: str) -> int | None:
+    """A count that may be abbreviated, as in 124M or 1.3 B."""
+    if abbreviated := re.fullmatch(r"(\d+(?:\.\d+)?) ?([kmbgt])", cell.lower()):
+        exponent = {"k": 3, "m": 6, "b": 9, "g": 9, "t": 12}[abbreviated[2]]
+        return round(float(abbreviated[1]) * 10**exponent)
+    return parse_count(cell, where)
 
 
 def parse_count(cell: str, where: str) -> int | None:

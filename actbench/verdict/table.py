@@ -31,7 +31,7 @@ from actbench.verdict.names import (
     seed_in,
     words_of,
 )
-from actbench.verdict.runs import SUMS_UP, LoggedRun, parse_count, parse_number
+from actbench.verdict.runs import SUMS_UP, LoggedRun, parse_count, parse_number, parse_size
 
 Cells = dict[str, str]
 
@@ -253,10 +253,10 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_colu
     run.variant = ",".join(_without_seed(cells[name]) if name in NAMES else cells[name] for name in naming)
     run.model = " ".join(cells[name] for name in MODELS if cells.get(name) and name not in naming)
     run.task = "" if "task" in naming else cell(["task"])
-    with suppress(BadInput):  # a count such as "124M" is no reason to refuse the table
-        run.tokens = parse_count(cell(TOKENS), where)
+    with suppress(BadInput):  # a word such as "all" is no reason to refuse the table
+        run.tokens = parse_size(cell(TOKENS), where)
     with suppress(BadInput):
-        run.parameters = parse_count(cell([*PARAMETERS, *_nested(PARAMETERS, cells)]), where)
+        run.parameters = parse_size(cell([*PARAMETERS, *_nested(PARAMETERS, cells)]), where)
     seed = cell([seed_column]).strip("-") or seed_in(cell(NAMES)) or ""
     number = re.fullmatch(r"(?:seed[-_= ]?|s)?0*(\d+)(?:[.,]0+)?", seed, re.IGNORECASE)  # 7, 07, 7.0 and seed7
     run.seed = number[1] if number else seed or None
@@ -276,7 +276,7 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_colu
     elif run.failure or state.startswith(UNFINISHED):
         run.fault = f"its state is '{state}'"
     elif value is None:
-        run.fault = f"it has no {metric}"
+        run.fault, run.has_empty_result = f"it has no {metric}", True
     elif not run.variant:
         run.fault = f"it has no {naming[0]}"
     return run

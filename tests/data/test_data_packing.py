@@ -23,9 +23,9 @@ from actbench.data.corpus import documents, shards
 from actbench.data.corpus.split import is_near, split_hash
 from actbench.data.tokens import document_encoder, packing
 from actbench.data.tokens import tokenizer as tokenizing
-from actbench.errors import RunFailed, silent
+from actbench.errors import RunFailed
 from actbench.messages import sent_to
-from support.faults import refusal
+from support.faults import refusal, silent
 
 NUMBERS = np.random.default_rng(0).integers(0, 97, (400, 30))
 LINES = [f"Document {n}. " + " ".join(f"word{k}" for k in NUMBERS[n]) + "." for n in range(400)]

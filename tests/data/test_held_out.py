@@ -52,3 +52,13 @@ def test_boilerplate_counts_only_where_it_is_asked_for():
     assert held_out.search(training) == pytest.approx(0.25, abs=0.05)
     assert held_out.search(training, ignore_boilerplate=True) == 0
     assert HeldOutText([[licence]]).search(training, ignore_boilerplate=True) == 1, "it is not all boilerplate"
+
+
+@pytest.mark.parametrize("end", ["\n", ". "])
+def test_a_shuffled_copy_is_found_and_removed_sentence_by_sentence(end):
+    sentences = [f"Sentence {number} is about the {number**2}th stone" for number in range(400)]
+    held_out = HeldOutText([[end.join(sentences[::-4])]])
+    assert held_out.search([[end.join(sentences)]]) > 0.95
+    (cleaned,) = without_copies(held_out, [end.join(sentences)])
+    assert {sentence for sentence in sentences if sentence not in cleaned} == set(sentences[::-4])
+    assert held_out.search([[end.join(sentences[:80])]]) == 0, "a fifth of the sentences may be shared by chance"

@@ -19,7 +19,9 @@ from actbench.store.index import records
 from support import fake_runs, request_files
 from support.commands import command
 from support.faults import refusal
+from support.pretraining import train
 from support.studies import carry_out, experiment
+from support.tiny import prose
 
 
 def test_a_text_is_measured_once_wherever_it_is(decoder, corpus_file, tmp_path):
@@ -127,3 +129,21 @@ def test_rows_that_are_lines_get_the_tokens_of_their_text_file(decoder, tmp_path
     assert np.array_equal(text.sequences()[1].ids, rows.sequences()[1].ids)
     read_as_documents = identity_hash({"text": files_source(list(rows.files)).key})
     assert rows.identity["text"] != read_as_documents, "a stored result of that reading is not reused"
+
+
+def test_a_file_that_was_trained_on_is_recognised_after_it_has_moved(tiny_recipe, tmp_path, monkeypatch):
+    (tmp_path / "a.txt").write_text(prose(0, 5000))
+    run = train(tiny_recipe("gpt", budget={"steps": 1}), f"corpus.files=[{tmp_path / 'a.txt'}]")
+    moved = (tmp_path / "a.txt").rename(tmp_path / "moved.txt")
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "empty"))
+    assert Text(run, (str(moved),)).trained_share() == 1
+
+
+def test_a_run_that_read_more_of_a_long_document_still_has_its_held_out_text(tiny_recipe, tmp_path, monkeypatch):
+    (tmp_path / "a.txt").write_text(prose(0, 50_000))
+    corpus = (f"corpus.files=[{tmp_path / 'a.txt'}]", "corpus.max_tokens=1000")
+    run = train(tiny_recipe("gpt", budget={"steps": 1}), *corpus)
+    _, expected = Text(run, ()).sequences()
+    monkeypatch.setattr("actbench.data.corpus.shards.DOCUMENT_CHARACTERS", 40_000)
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "empty"))
+    assert np.array_equal(Text(run, ()).sequences()[1].ids, expected.ids)

@@ -51,7 +51,7 @@ def imports():
 def test_a_package_imports_only_from_those_below_it():
     assert {layer for layer, _, _ in imports()} == {*LAYERS, ANYWHERE}
     for layer, place, (top, *below) in imports():
-        if layer == ANYWHERE or below[:2] == ["training", "compat"]:
+        if layer == ANYWHERE:
             continue
         allowed = {*LAYERS[: LAYERS.index(layer) + 1], ANYWHERE, "__version__"} - FORBIDDEN.get(layer, set())
         assert top != "actbench" or not below or below[0] in allowed, place

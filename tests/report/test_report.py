@@ -81,12 +81,9 @@ def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_gro
     assert [row["activation"] for row in rows] == ["silu", "gelu", "mish", "swiglu", "relu", "tanh", "geglu"]
     assert rows.pop()["group"] == "too few seeds"
     assert [row["group"] for row in rows] == ["better", "baseline", "not shown", "not shown", "worse", "worse"]
-    assert [row["tokens.reached"] for row in rows] == ["6", "", "3", "3", "0", "0"]
-    assert float(rows[0]["tokens.percent"]) == pytest.approx(57, abs=1), "where 3.2 exp(-6 t) is 0.1 above its end"
-    assert float(rows[0]["seconds_percent"]) == pytest.approx(2 * float(rows[0]["tokens.percent"]))
     assert rows[0]["chosen.optimizer.lr"] == "0.001"
     costs = {row.values["activation"]: row.values for row in cost_table(compare(runs, "gelu")).rows}
-    assert costs["silu"]["speed_ratio"] == float(rows[0]["speed_ratio"]) == 0.5, "both tables take the median"
+    assert costs["silu"]["speed_ratio"] == 0.5, "the median"
     family = compare(runs, "gelu")
     titles = " ".join(column.title for column in (*league_table(family, []).columns, *cost_table(family).columns))
     assert "speed ×" not in titles and "seconds" not in titles, "the runs may have shared the cores"

@@ -8,9 +8,9 @@ from tempfile import TemporaryDirectory
 import transformers
 from tokenizers import pre_tokenizers
 
-from actbench.errors import silent
 from actbench.messages import sent_to
 from actbench.training.hf.import_model import import_model, plan_checkpoint
+from support.faults import silent
 from support.model_sections import randomized
 
 WORDS = [

@@ -30,3 +30,7 @@ def full_disk(free_bytes):
         yield
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+
+def silent(message):
+    """Discards a message."""

@@ -5,11 +5,11 @@ import signal
 import time
 
 from actbench.config import load_recipe
-from actbench.errors import silent
 from actbench.messages import sent_to
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from support.commands import Running
+from support.faults import silent
 
 
 def plan_run(recipe, *overrides, runs="runs", say=silent):

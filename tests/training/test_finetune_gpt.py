@@ -12,6 +12,7 @@ import yaml
 from actbench.config import FinetuneSettings
 from actbench.config.schema import GptSection
 from actbench.data.tasks.base import Example
+from actbench.data.tasks.encoding import decoder_tokenizer
 from actbench.data.tasks.squad import load_squad
 from actbench.data.tokens.tokenizer import load as load_tokenizer
 from actbench.evaluation.load import load, load_any, settings_of, with_head
@@ -167,3 +168,7 @@ def test_a_study_fine_tunes_gpts(tmp_path, corpus_file):
     outcome = carry_out(tmp_path / "study.yaml")
     assert (outcome.finished, outcome.failed) == (6, {})
     assert "sst2" in outcome.report.read_text()
+
+
+def test_with_wordpiece_a_pair_is_separated_by_sep(encoder):
+    assert decoder_tokenizer(encoder.file("tokenizer.json")).encode("a", "a").tokens == ["a", "[SEP]", "a"]

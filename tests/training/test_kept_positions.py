@@ -10,7 +10,6 @@ import actbench
 from actbench.analysis.two_runs import compare
 from actbench.config import FinetuneSettings
 from actbench.data.tasks.base import Example
-from actbench.errors import silent
 from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import plan_perplexities, plan_perplexity
@@ -23,7 +22,7 @@ from actbench.training.pretrain import pretrain
 from actbench.training.warm_start import warm_start_recipe
 from support.checkpoints import LENGTH, WORDS, imported, reference, save
 from support.commands import command
-from support.faults import refusal
+from support.faults import refusal, silent
 from support.tiny import write_recipe
 
 SHORT = 16

@@ -1,11 +1,13 @@
 """A table of results gives the same runs however it was typed, saved or joined. An ambiguous one is refused."""
 
+import json
 from pathlib import Path
 
 import pytest
 
 from actbench.verdict.formats import read_entries
 from actbench.verdict.table import read_table
+from support.commands import command
 from support.faults import refusal
 
 pytestmark = pytest.mark.usefixtures("write")
@@ -100,4 +102,29 @@ def test_runs_in_other_precisions_are_compared_only_on_request():
 def test_a_runs_task_tokens_and_parameters_are_read():
     Path("runs.csv").write_text('variant,task,tokens,model.n_params,val_loss\nsilu,rte,"2,000",500,2.5\nb,rte,1M,,2\n')
     _, runs = read_table(Path("runs.csv"), ["val_loss"], None, None)
-    assert [(run.task, run.tokens, run.parameters) for run in runs] == [("rte", 2000, 500), ("rte", None, None)]
+    assert [(run.task, run.tokens, run.parameters) for run in runs] == [("rte", 2000, 500), ("rte", 10**6, None)]
+
+
+@pytest.mark.parametrize(
+    ("column", "cells", "verdict"),
+    [
+        ("parameters", ["124M"] * 6, "better"),
+        ("parameters", ["124M"] * 3 + ["0.35 B"] * 3, "no verdict"),
+        ("tokens", ["1B"] * 3 + ["2B"] * 3, "no verdict"),
+        ("steps", ["1000"] * 3 + ["2000", "2000", ""], "no verdict"),
+    ],
+)
+def test_sizes_and_budgets_count_although_they_are_abbreviated_or_incomplete(column, cells, verdict):
+    rows = ["silu,0,2.75", "silu,1,2.5", "silu,2,2.6", "other,0,2.25", "other,1,2.01", "other,2,2.12"]
+    lines = [f"{row},{cell}" for row, cell in zip(rows, cells, strict=True)]
+    assert verdict_of("\n".join([f"activation,seed,val_loss,{column}", *lines])) == verdict
+
+
+def test_an_empty_result_counts_as_a_failed_run():
+    assert verdict_of(f"{HEADER}{SILU}{OTHER}silu,2,2.6\nother,2,\n") == "runs failed"
+
+
+def verdict_of(text):
+    Path("runs.csv").write_text(text)
+    results = json.loads(command("verdict", "runs.csv", "--baseline", "silu", "--json").stdout)["results"]
+    return next(row["verdict"] for row in results if row["activation"] == "other")

@@ -230,7 +230,7 @@ def test_a_tables_unfinished_runs_and_other_settings_are_left_out():
     more = {
         "small,mine,1,2,crashed,4.0": "crashed",
         "small,mine,1,4,running,3.5": "running",
-        "small,mine,1,5,finished,": "no val_loss",
+        "small,mine,1,1,finished,": "no val_loss",
         "small,mine,1,0,finished,3.2791": "duplicate",
         "small,mine,1,9,finished,3.4": "several rows",
         "small,mine,1,9,finished,3.5": "several rows",

@@ -17,14 +17,25 @@ from torch import Tensor, nn
 from actbench.activations.swapping.record import RECORD, read_record, record_of
 from actbench.activations.swapping.slots import PEFT_COPY, AsModule, Slot, device_of, install, slot_at
 from actbench.activations.swapping.state import rebuild, refuse_code
+from actbench.errors import BadInput, Problem
 
 ADAPTER_PREFIX = "base_model.model."  # of the keys in a saved adapter
 DISPLACED = "swap_displaced"
+PROMPT_LEARNING = Problem(
+    "an adapter of prompt or prefix tuning is loaded without swapped activations",
+    hint="use LoRA, or another method of peft that adapts the layers",
+)
 
 
 def is_of_adapter(key: str) -> bool:
     """Whether the key is as in a saved adapter, which leaves out the name of peft's copy."""
     return key.startswith(ADAPTER_PREFIX) and not PEFT_COPY.search(key)
+
+
+def check_can_hold_activations(model: nn.Module) -> None:
+    """Raises BadInput if the model has an adapter that would be saved without new activations."""
+    if any(config.is_prompt_learning for config in getattr(model, "peft_config", {}).values()):
+        raise BadInput(PROMPT_LEARNING)
 
 
 def active_adapter(model: nn.Module) -> str | None:

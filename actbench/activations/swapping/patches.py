@@ -17,10 +17,15 @@ from torch import nn
 from wrapt import wrap_function_wrapper
 
 from actbench.activations.base import Activation
-from actbench.activations.swapping.adapters import adapters_with_activations, adopt_activations
+from actbench.activations.swapping.adapters import PROMPT_LEARNING, adapters_with_activations, adopt_activations
 from actbench.activations.swapping.checks import is_as_configured
 from actbench.activations.swapping.record import RECORD, record_of
-from actbench.activations.swapping.restoring import NEEDS_RESTORE, block_until_restored, check_restored
+from actbench.activations.swapping.restoring import (
+    NEEDS_RESTORE,
+    block_until_restored,
+    check_restored,
+    lacks_saved_activations,
+)
 from actbench.errors import BadInput, Problem
 
 WEIGHTS_FILE = "transformers_weights"  # the key of config.json that every architecture validates before it loads
@@ -41,6 +46,7 @@ def patch_transformers(modeling_utils: Any) -> None:
 def patch_peft(peft: Any) -> None:
     """Is called once both actbench and peft are imported."""
     wrap_function_wrapper(peft.PeftModel, "save_pretrained", _save_adapters)
+    wrap_function_wrapper(peft.PeftModel, "add_adapter", _add_adapter)
     wrap_function_wrapper(peft.config.PeftConfigMixin, "from_json_file", _read_adapter_config)
     wrap_function_wrapper(peft.tuners.tuners_utils.BaseTuner, "inject_adapter", _inject_adapter)
 
@@ -77,8 +83,9 @@ def _load_model(load: Method, _: type, args: Arguments, kwargs: Keywords) -> Any
             raise
     if is_marked:
         model, report = load(*args, **_without_mark(with_report))
-        if not _has_swapped_activations(model):  # its constructor may swap
-            block_until_restored(model, of_adapter=False)
+    # Its constructor may swap. And the mark is missing from a config that was replaced, or saved by 0.7.0 or earlier.
+    if not _has_swapped_activations(model) and (is_marked or lacks_saved_activations(model, report["unexpected_keys"])):
+        block_until_restored(model, of_adapter=False)
     _check_coefficients(model, report["missing_keys"])
     return (model, report) if kwargs.get("output_loading_info") else model
 
@@ -134,6 +141,13 @@ def _read_adapter_config(read: Method, _: type, args: Arguments, kwargs: Keyword
     if config.get("task_type"):
         config["task_type"] = config["task_type"].removesuffix(ADAPTER_MARK) or None
     return config
+
+
+def _add_adapter(add: Method, model: Any, args: Arguments, kwargs: Keywords) -> Any:
+    config = inspect.signature(add).bind(*args, **kwargs).arguments["peft_config"]
+    if config.is_prompt_learning and _has_swapped_activations(model):
+        raise BadInput(PROMPT_LEARNING)
+    return add(*args, **kwargs)
 
 
 def _inject_adapter(inject: Method, tuner: Any, args: Arguments, kwargs: Keywords) -> Any:

@@ -17,7 +17,7 @@ from actbench.activations.functions.rational import RAF
 from actbench.activations.notation import name_and_options
 from actbench.activations.options import expand_single, scale_from
 from actbench.activations.registry import get
-from actbench.activations.swapping.adapters import active_adapter, end_loans, lend
+from actbench.activations.swapping.adapters import active_adapter, check_can_hold_activations, end_loans, lend
 from actbench.activations.swapping.bypass import check_bypassed
 from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.choosing import choose, nothing_to_replace
@@ -133,6 +133,7 @@ def swap(
         hint = "leave it out" if from_scratch else "add from_scratch=True"
         raise BadInput(Problem("is for a new model, and a function of one input", key="plain_blocks", hint=hint))
     checks_downstream = from_scratch and where is None
+    check_can_hold_activations(model)
     adapter = active_adapter(model)
     if plain_blocks and adapter:
         raise BadInput(Problem("an adapter cannot save whole blocks", key="plain_blocks", hint="leave it out"))

@@ -62,6 +62,7 @@ class ShardedCorpus:
     max_tokens: int | None
     fraction: float
     jobs: int
+    document_characters: int | None = None  # None: DOCUMENT_CHARACTERS
     folder: Path = Path()
     cut_size: int = 0  # long documents are cut to about this size; 0: they stay whole
     threshold: float = -math.inf
@@ -151,7 +152,7 @@ class ShardedCorpus:
         """The source's documents. With `max_tokens`, only the beginning of a huge one, which has more than enough."""
         for document in self.source.documents(position):
             if self.max_tokens and not document.held_out:
-                limit = max(DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN * self.max_tokens)
+                limit = max(self.document_characters or DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN * self.max_tokens)
                 document = document._replace(blocks=self._beginning(document.blocks, limit))
             yield document
 

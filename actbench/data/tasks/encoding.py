@@ -284,11 +284,11 @@ def in_original_order(outputs: Sequence[T], order: np.ndarray) -> list[T]:
 
 
 def decoder_tokenizer(file: Path) -> Tokenizer:
-    """Returns a GPT's tokenizer for classification. The end-of-text token, if it has one, separates a pair of texts."""
+    """Returns a GPT's tokenizer for classification. The end-of-text token, or WordPiece's [SEP], separates a pair."""
     tokenizer = load(file)
     encoded = tokenizer.encode("a")
     n_leading_specials = [*encoded.special_tokens_mask, 0].index(0)
-    end = end_of_text(tokenizer)
+    end = end_of_text(tokenizer) or ("[SEP]" if tokenizer.token_to_id("[SEP]") is not None else None)
     tokens_by_role = {"start": encoded.tokens[:n_leading_specials], "separator": [end] if end else []}
     specials = []
     for role, tokens in tokens_by_role.items():

@@ -84,11 +84,14 @@ def load_table(table: TableSection) -> TaskData[Example]:
     by_name = table.kind != "score"
     rows = {split: _read(paths, text_columns, label_column, by_name=by_name) for split, paths in files.items()}
     kind = table.kind
-    if kind is None and label_column in stored_class_names(files["train"][0]):
+    stored_names = stored_class_names(files["train"][0]).get(label_column, [])
+    if kind is None and stored_names:
         kind = "classes"
     if kind is None:
         check_placeholders([row.label for row in chain.from_iterable(rows.values())])
     labels = find_labels([row.label for row in rows["train"]], _plain(label_column), kind)
+    if labels.classes and set(labels.classes) <= set(stored_names):  # the classes keep the file's order
+        labels = Labels(tuple(sorted(labels.classes, key=stored_names.index)))
     splits = {split: _examples(rows[split], labels) for split in rows}
     if "dev" not in splits:
         splits["train"], splits["dev"] = _hold_out(splits["train"], table.data)

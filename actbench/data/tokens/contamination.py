@@ -14,8 +14,8 @@ from actbench.messages import NOTICE, log
 
 SLOW_TOKENS = 200_000_000  # searching more takes long enough for a message
 _END = "\0"  # spells the end-of-text token
-# How byte-level BPE writes a space, a line feed, a tab and a carriage return, and SentencePiece a space.
-_WITHOUT_SPACES = str.maketrans("", "", "\u0120\u010a\u0109\u010d\u2581")
+# Byte-level BPE's line feed is restored. Its space, tab and carriage return are dropped, as is SentencePiece's space.
+_WITHOUT_SPACES = str.maketrans("\u010a", "\n", "\u0120\u0109\u010d\u2581")
 
 
 def share_in_training(text: Packed, train: Packed, tokenizer: Tokenizer, *, ignore_boilerplate: bool = False) -> float:

@@ -58,13 +58,14 @@ def lost_parts(tokenizer: Tokenizer, unknown: float) -> list[str]:
 
 
 def ignored_differences(tokenizer: Tokenizer) -> list[str]:
-    """Names what two texts may differ in and still get the same tokens: case, white space, both or neither."""
+    """Names what two texts may differ in and still get the same tokens: any of case, accents and white space."""
 
     def are_same(first: str, second: str) -> bool:
         return bool(tokenizer.encode(first).ids == tokenizer.encode(second).ids)
 
     is_ignored = {
         "case": are_same("The sea", "the sea"),
+        "accents": are_same("caf\N{LATIN SMALL LETTER E WITH ACUTE}", "cafe"),
         "white space": are_same("the  sea", "the sea") or are_same("the\nsea", "the sea"),
     }
     return [name for name in is_ignored if is_ignored[name]]

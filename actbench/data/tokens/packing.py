@@ -144,9 +144,16 @@ def _check_is_held_out(text: ValidationSet, corpus: TokenData) -> None:
         raise BadInput(Problem(f"{share:.0%} of this text is in the corpus' training data", hint=hint))
 
 
-def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: float, jobs: int = 1) -> TokenData:
+def prepare(
+    corpus: Corpus,
+    settings: TokenizerSection,
+    validation_fraction: float,
+    jobs: int = 1,
+    document_characters: int | None = None,
+) -> TokenData:
     """Returns the corpus' tokens, from the cache or packed now by `jobs` processes.
 
+    `document_characters` replaces the limit up to which a document is read under `max_tokens`.
     Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
     dies or a connection is lost.
     """
@@ -158,6 +165,9 @@ def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: flo
         with under_key(part.key):
             check_none_is_missed(part.source.paths)
     key = _key_of_tokens(loaded, settings, validation_fraction)
+    if document_characters and any(part.max_tokens for part in parts):
+        parts = [replace(part, document_characters=document_characters) for part in parts]
+        key["document_characters"] = document_characters
 
     def build(folder: Path, work: Path) -> dict[str, Any]:
         for part in parts:

@@ -4,9 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.speedups import token_speedups
 from actbench.analysis.verdicts import in_words
-from actbench.errors import BadInput
 from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import join, p_value
 from actbench.report.quantities import control_notes
@@ -42,7 +40,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
     for comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort.name).values():
         cohort = comparisons[0].cohort
         if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline:
-            rows += _rows(comparisons, family.baseline_of(cohort), keys)
+            rows += _rows(comparisons, keys)
         if cohort.unfinished:
             missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
     columns = [
@@ -59,19 +57,10 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
     return Table.of("league", title, columns, rows, notes)
 
 
-def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, object]]:
+def _rows(comparisons: Sequence[Comparison], keys: Sequence[str]) -> Iterator[dict[str, object]]:
     """The rows of one model, by group. Its first comparison is the baseline's."""
-    try:
-        speedups = token_speedups(comparisons[0].cohort, baseline)
-    except BadInput:  # a damaged log, which the table of crossings names
-        speedups = {}
-    baseline_speed = comparisons[0].variant.tokens_per_second
     for comparison in sorted(comparisons, key=lambda comparison: GROUPS.index(_group(comparison))):
         variant, difference = comparison.variant, comparison.difference
-        speed = variant.tokens_per_second / baseline_speed
-        speedup = speedups.get(variant)
-        # The tokens that reach the baseline's final loss, in percent of the baseline's.
-        percent = 100 / speedup.ratio if speedup and speedup.ratio else None
         yield {
             **row_of(comparison),
             "group": _group(comparison),
@@ -79,10 +68,6 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
             "validation_loss": comparison.value.mean,
             "difference": difference and {key: getattr(difference, key) for key in EXPORTED},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
-            # Scripts read the next three. No column shows them, because they cannot tell what saves time.
-            "speed_ratio": speed,
-            "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.crossings)},
-            "seconds_percent": percent / speed if percent else None,
             "_recipe": variant.first.info["recipe"],
             **pair_of(comparison.variant.label, comparison.against),
         }

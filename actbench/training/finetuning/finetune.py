@@ -26,6 +26,7 @@ from actbench.messages import log
 from actbench.nn.bert import BertClassifier, Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.nn.moe.router import Router
+from actbench.nn.size import count_of
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
 from actbench.store.schema import HardwareRecord, Summary, data_record
@@ -45,7 +46,7 @@ from actbench.training.finetuning.warnings import Warnings
 from actbench.training.loop import Loop
 from actbench.training.module import RecipeModule
 from actbench.training.runtime.distributed import fabric_on
-from actbench.training.runtime.footprint import pieces_that_fit
+from actbench.training.runtime.footprint import check_finetuning_fits, pieces_that_fit
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
 from actbench.training.runtime.loggers import log_row
 from actbench.training.runtime.machine import return_freed_memory
@@ -128,6 +129,8 @@ class Finetuning(Loop):
             if isinstance(router, Router):  # only the task's loss is minimised, as in transformers' classifiers
                 router.loss_weights = (0.0, 0.0)
         self.trained = set_trainable(model, plan.settings.tune, plan.seed)
+        n_trained = sum(weight.numel() for weight in model.parameters() if weight.requires_grad)
+        check_finetuning_fits(plan.parent.id, hardware.device, count_of(model), n_trained)
         loss = partial(_loss, regression=plan.data.task.kind == "regression")
         recipe = _recipe(plan, self.examples, hardware)
         if not writer.checkpoint.exists():  # a resumed run keeps its split
@@ -146,6 +149,8 @@ class Finetuning(Loop):
     def _warm_up_compiler(self) -> None:
         last_step = self.recipe.validation.every_steps - 1
         first_and_last = self.split([*self.micro_batches(0), *self.micro_batches(last_step)])
+        if self.module.pieces > 1:  # the graphs of a split batch take an offset for dropout
+            continue_dropout(self.model, n_sequences=0, n_tokens=0)
         with self.fabric.autocast():
             warm_up_compiler(self.model, {len(batch["tokens"]) for batch in first_and_last})
 

@@ -6,6 +6,7 @@ against counted tensors.
 
 from actbench.config import Recipe
 from actbench.errors import BadInput, Problem
+from actbench.nn.attention import FUSED_FROM_TRAINING
 from actbench.nn.kernels import EXACT_KEYS, chunk_length
 from actbench.nn.loss import MAX_LOGITS
 from actbench.nn.size import size, with_gelu
@@ -75,8 +76,11 @@ def _kernel_bytes(recipe: Recipe) -> int:
 
 
 def _keeps_scores(recipe: Recipe, device: str) -> bool:
-    """Whether attention stores a score for each pair of tokens. The fused kernel of a GPU does not."""
-    is_fused = device == "cuda" and not (recipe.hardware.deterministic and recipe.model.dropout)
+    """Whether attention stores a score for each pair of tokens. The fused kernel does not."""
+    if device == "cuda":
+        is_fused = not (recipe.hardware.deterministic and recipe.model.dropout)
+    else:
+        is_fused = recipe.batch.length >= FUSED_FROM_TRAINING and not recipe.model.dropout
     return recipe.model.attention == "softmax" and not is_fused
 
 
@@ -110,16 +114,24 @@ def check_model_fits(recipe: Recipe, hardware: Hardware, n_parameters: int) -> N
     needed = LEAST_BYTES[recipe.optimizer.kind] * n_parameters
     if hardware.strategy == "fsdp":
         needed //= hardware.processes
-    if hardware.device == "cuda":
-        place, available = "the GPU", gpu_bytes()
-    else:  # the processes of a node share its memory
-        place, available = "this machine", machine_bytes()
+    if hardware.device != "cuda":  # the processes of a node share its memory
         needed *= hardware.devices
+    hint = "lower model.d_model or model.n_layers, or shard the model over more GPUs with hardware.strategy: fsdp"
+    _check_device_has(needed, hardware.device, f"training its {n_parameters:,} parameters", recipe.name, hint)
+
+
+def check_finetuning_fits(name: str, device: str, n_parameters: int, n_trained: int) -> None:
+    """Raises BadInput if the weights, and the gradients and AdamW's moments of the trained ones, do not fit."""
+    needed = WEIGHT_BYTES * (n_parameters - n_trained) + LEAST_BYTES["adamw"] * n_trained
+    hint = "train fewer of them with --tune head or bitfit, or choose a smaller model"
+    _check_device_has(needed, device, f"fine-tuning {n_trained:,} parameters", name, hint)
+
+
+def _check_device_has(needed: int, device: str, job: str, where: str, hint: str) -> None:
+    place, available = ("the GPU", gpu_bytes()) if device == "cuda" else ("this machine", machine_bytes())
     if needed > available:
-        message = f"training its {n_parameters:,} parameters needs at least {_gigabytes(needed)}, and {place} has "
-        message += _gigabytes(available)
-        hint = "lower model.d_model or model.n_layers, or shard the model over more GPUs with hardware.strategy: fsdp"
-        raise BadInput(Problem(message, where=recipe.name, hint=hint))
+        message = f"{job} needs at least {_gigabytes(needed)}, and {place} has {_gigabytes(available)}"
+        raise BadInput(Problem(message, where=where, hint=hint))
 
 
 def _gigabytes(n_bytes: int) -> str:

@@ -1,7 +1,8 @@
 """What this process may use of the machine: cores, main memory and GPUs. Also sets how it uses threads and memory.
 
 A container or a Slurm job may have less than the machine, by the limits of its control groups ("cgroups"). Neither
-Python nor torch reads those. Importing this file does not import torch.
+Python nor torch reads those, and `joblib.cpu_count` reads only the outermost group's quota, and no limit of memory.
+Importing this file does not import torch.
 """
 
 import ctypes

@@ -197,3 +197,26 @@ def test_a_coefficient_can_be_read_while_its_offset_is_still_on_the_meta_device(
     activation = model.transformer.h[0].mlp.act
     activation.swap_coordinates.offset = torch.nn.Parameter(activation.swap_coordinates.offset.to("meta"))
     assert activation.numerator.is_meta and activation.numerator.shape == (6,)
+
+
+@pytest.mark.parametrize(("name", "configured"), [("raf", "gelu"), ("relu2", "gelu"), ("relu2", "relu2")])
+def test_a_saved_swap_is_noticed_although_its_config_was_overwritten(tmp_path, name, configured):
+    model, batch = build("gpt2")
+    actbench.swap(model, name, from_scratch=True)
+    model.save_pretrained(tmp_path)
+    model.config.activation_function = configured
+    model.config.save_pretrained(tmp_path)
+    loaded = type(model).from_pretrained(tmp_path)
+    if name != configured:
+        assert "actbench.restore" in refusal(loaded, **batch)
+        actbench.restore(loaded, tmp_path)
+    torch.testing.assert_close(loaded(**batch).logits, model.eval()(**batch).logits)
+
+
+def test_prompt_tuning_which_would_lose_the_activations_is_refused_in_either_order():
+    peft = pytest.importorskip("peft")
+    config = peft.PromptTuningConfig(task_type="CAUSAL_LM", num_virtual_tokens=2)
+    assert "use LoRA" in refusal(actbench.swap, peft.get_peft_model(build("gpt2")[0], config), "raf")
+    model, _ = build("gpt2")
+    actbench.swap(model, "raf")
+    assert "use LoRA" in refusal(peft.get_peft_model, model, config)

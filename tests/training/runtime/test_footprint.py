@@ -1,5 +1,6 @@
 """A run fits its device by itself, and learns the same however its micro-batches are split."""
 
+import json
 import weakref
 from pathlib import Path
 
@@ -13,11 +14,15 @@ from actbench.nn import recompute
 from actbench.nn.build import build
 from actbench.nn.dropout import Dropout, set_keys
 from actbench.nn.moe.router import Router
+from actbench.nn.rotary import Rotary
+from actbench.nn.size import size
 from actbench.training.module import RecipeModule
 from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import Hardware
 from support.commands import command
+from support.faults import refusal
 from support.pretraining import train
+from support.toy_finetuning import finetuned
 
 EXPERTS = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 16, "load_balance": 1.0}}
 SHORT = {"budget": {"steps": 3}, "optimizer": {"lr": 1e-2}, "hardware": {"precision": "fp32"}}
@@ -177,3 +182,34 @@ def test_the_largest_model_follows_from_the_optimiser_and_the_devices(monkeypatc
     footprint.check_model_fits(recipe, hardware, largest)
     with pytest.raises(BadInput):
         footprint.check_model_fits(recipe, hardware, largest + 1)
+
+
+def test_a_study_and_a_fine_tuning_refuse_a_model_that_does_not_fit(decoder, tiny_recipe, tmp_path, monkeypatch):
+    n_parameters = decoder.info["model"]["parameters"]
+    monkeypatch.setattr(footprint, "machine_bytes", lambda: 8 * n_parameters)  # for its weights, but not for AdamW
+    assert "--tune head" in refusal(finetuned, decoder, tmp_path / "runs")
+    assert finetuned(decoder, tmp_path / "runs", tune="head").manifest is not None
+
+    experiments = [{"recipe": str(tiny_recipe("gpt")), "axes": {"seed": [0]}}]
+    (tmp_path / "study.yaml").write_text(json.dumps({"name": "large", "title": "t", "experiments": experiments}))
+    arguments = (tmp_path / "study.yaml", "--runs", tmp_path / "other")
+    assert "would refuse" in command("study", "plan", *arguments).stderr
+    assert "needs at least" in command("study", "run", *arguments, check=2).stderr
+
+
+def test_counting_builds_no_rotary_table_and_lets_a_constructor_read_what_it_has_initialised(tiny_recipe, write):
+    with torch.device("meta"):
+        assert Rotary(d_head=10**5, length=10**6, theta=1e4).cos.numel() == 0
+    code = """import torch
+class Act(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.slope = torch.nn.Parameter(torch.zeros(1))
+        torch.nn.init.constant_(self.slope, 0.25)
+        self.gain = 1 / self.slope.item()
+
+    def forward(self, x):
+        return self.gain * self.slope * x.relu()
+"""
+    recipe = load_recipe(tiny_recipe("gpt"), [f"model.activation={write(code, 'reads.py')}:Act"])
+    assert size(recipe.model, 100, 16)["activation_parameters"] == recipe.model.n_layers
