@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from statistics import fmean
 from typing import Any, Literal, NamedTuple
 
-from actbench.analysis.task_means import Results
 from actbench.analysis.verdicts import Direction, Withheld
 
 SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
@@ -68,7 +67,9 @@ class Obstacle(NamedTuple):
     reason: str
 
 
-def observed(variant: str, results: Results, metric: Metric = LOSS, setup: Hashable = None) -> list[Observation]:
+def observed(
+    variant: str, results: Mapping[str, Mapping[tuple[int, int], float]], metric: Metric = LOSS, setup: Hashable = None
+) -> list[Observation]:
     """The observations of a variant whose runs have all finished, and of which only the values are known."""
     observations = []
     for task, values in results.items():

@@ -1,9 +1,12 @@
 """The one rule that turns a confidence interval into a verdict, and the words that people read for it."""
 
-from dataclasses import dataclass
-from typing import Literal
+from __future__ import annotations
 
-from actbench.analysis.estimates import Interval
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:  # it imports scipy, which commands that only list runs do without
+    from actbench.analysis.estimates import Interval
 
 # These are the values in JSON and CSV. People read `in_words` of them.
 Withheld = Literal["too few seeds", "runs failed", "no verdict", "not tested"]

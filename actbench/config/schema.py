@@ -236,7 +236,8 @@ class Recipe(Section):
     finetuning: FinetuningSection = FinetuningSection()
     """[for the model's later fine-tunings](#a-bert-that-compares-two-texts)"""
     start: StartSection | None = None
-    """written by `--from`: the folder (`run`), hash (`weights`) and `positions` of the run to start from"""
+    """written by `--from`: the folder (`run`), hash (`weights`) and `positions` of the run to start from, and the
+    `skipped_sequences` that it has read"""
 
     @field_validator("budget")
     @classmethod

@@ -79,4 +79,6 @@ def _is_quoted_tsv(path: Path, doubled: bool) -> bool:
             return True
         if '"' in line and _QUOTE_INSIDE_FIELD.search(line.replace(escaped_quote, "")):
             return False
+        if doubled and line.count('"') % 2:  # the published QQP has a few broken rows
+            return False
     return True

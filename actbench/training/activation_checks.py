@@ -3,6 +3,8 @@
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
 
+import torch
+
 from actbench.activations import Activation, code_hash, get
 from actbench.activations.arguments import BLOCK_HINT, PER_LAYER
 from actbench.activations.custom import faults
@@ -55,7 +57,15 @@ def check_comparable(model: BertSection | GptSection) -> None:
 @lru_cache  # as `_faults`
 def _check_comparable(model: BertSection | GptSection, slot: str, cls: type) -> None:
     spec = placement(model)[slot]
-    check_for_comparison(spec.name, spec.options, spec.name)
+    # The checks cannot judge a function that is NaN for ordinary inputs, as a logarithm may be. If its runs reach such
+    # inputs, they diverge, and it gets no verdict.
+    build, width = _builder(model, slot)
+    with torch.random.fork_rng([]), torch.no_grad():
+        activation = build().eval()
+        inputs = [torch.linspace(-3, 3, 16 * width).view(16, width) for _ in range(1 + activation.gated)]
+        is_defined = not activation(*inputs).isnan().any()
+    if is_defined:
+        check_for_comparison(spec.name, spec.options, spec.name)
 
 
 def _users_activations(model: BertSection | GptSection) -> dict[str, tuple[str, ActivationSpec]]:

@@ -59,7 +59,8 @@ def _with_fraction_of(run: Run, recipe: Recipe) -> Recipe:
 
 def _has_same_corpus(run: Run, recipe: Recipe, sources: list[dict[str, Any]]) -> bool:
     """Whether the recipe reads the run's texts in the same way, wherever the files are now."""
-    is_read_alike = run.recipe.identity().get("corpus") == recipe.identity().get("corpus")
+    with_its_corpus = recipe.model_copy(update={"corpus": run.recipe.corpus})  # the run's own identity needs its code
+    is_read_alike = with_its_corpus.identity().get("corpus") == recipe.identity().get("corpus")
     has_own_split = any(map(held_out_files, sources))
     return is_read_alike and not has_own_split and texts_of(run) == training_texts(sources)
 

@@ -99,8 +99,9 @@ def test_the_tokens_of_a_text_never_change():
 @pytest.mark.parametrize("name", ["a.txt", "a.jsonl"])
 def test_memory_does_not_grow_with_the_text(monkeypatch, name):
     """Memory is constant in a document's length and in new words, and grows by a few bytes per document."""
-    sizes = {"documents.BLOCK": 12, "shards.BLOCK": 12, "shards.SHARD_BYTES": 16}
-    sizes |= {"document_encoder.ENCODED_BLOCK": 12, "document_encoder.SEARCHED": 14, "document_encoder._MAX_WORDS": 10}
+    sizes = {"corpus.documents.BLOCK": 12, "corpus.shards.BLOCK": 12, "corpus.shards.SHARD_BYTES": 16}
+    for constant, bits in {"ENCODED_BLOCK": 12, "SEARCHED": 14, "_MAX_WORDS": 10}.items():
+        sizes[f"tokens.document_encoder.{constant}"] = bits
     for constant, bits in sizes.items():
         monkeypatch.setattr(f"actbench.data.{constant}", 1 << bits)
     section = wordpiece("w", *(f"##{digit}" for digit in range(10)))

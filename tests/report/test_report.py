@@ -50,7 +50,13 @@ def files(folder):
 def test_the_page_stands_alone_escapes_what_users_write_and_runs_only_its_own_scripts(reported):
     page = (reported / "report.html").read_text(encoding="utf-8")
     assert re.findall(r"<h2>(.*)</h2>", page)[-len(PARTS) :] == PARTS
-    order = ["Cannot be judged", '<table id="table-tasks', "<svg", "ence of raf to", '<table id="table-pretraining']
+    order = [
+        "Cannot be judged",
+        '<table id="table-tasks',
+        "<svg",
+        "raf against gelu has no verdict",
+        '<table id="table-pretraining',
+    ]
     assert sorted(order, key=page.index) == order
     assert "A &lt;b&gt;bold" in page and not any(text in page for text in ("<script>alert", "<b>bold", "\x1b"))
     assert not re.search(r'(?:src|href)="(?!#)', page) and "url(http" not in page and "@import" not in page

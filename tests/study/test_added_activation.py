@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from actbench.analysis.labels import activation_label
+from actbench.config import load_recipe
 from actbench.study import Changes, load_study, open_study, run_study
+from actbench.training.activation_checks import check_comparable
 from support.commands import command
 from support.faults import refusal
 from support.studies import Here, carry_out, experiment
@@ -118,3 +120,9 @@ def test_a_study_refuses_what_try_refuses(study_file, write, tmp_path):
     write("import torch\ndef drops(x):\n    return torch.nn.functional.dropout(x, 0.1)\n", "drops.py")
     path = study_file(experiments=[experiment(activations=["gelu", "drops.py:drops"])])
     assert "two calls in evaluation mode differ" in refusal(open_study, path, tmp_path / "runs")
+
+
+def test_a_function_that_is_nan_for_some_inputs_is_left_to_diverge(tiny_recipe, write):
+    file = write("def shifted_log(x):\n    return (x + 1).log()\n", "logs.py")
+    model = load_recipe(tiny_recipe("gpt"), [f"model.activation={file}:shifted_log"]).model
+    assert check_comparable(model) is None

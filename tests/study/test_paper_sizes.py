@@ -66,6 +66,7 @@ def test_a_machine_with_one_gpu_plans_the_mixture_but_does_not_train_it(short_te
     assert planned.stream.batch_size == 4 * planned.hardware.devices == 32, "OLMoE has four sequences on each device"
     for name, value in {"LOCAL_WORLD_SIZE": "8", "WORLD_SIZE": "8"}.items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setattr(footprint, "machine_bytes", lambda: 10**12)
     assert "8 GPUs are needed, and this machine has 1" in refusal(lambda: pretrain(planned, resume=False))
 
 

@@ -165,7 +165,7 @@ def test_shared_runs_are_made_once_and_those_that_a_dead_job_never_began_did_not
         if launcher.tasks[job].follow_up is None:
             return Here.outcome(launcher, job)
         (launcher.runs / launcher.tasks[job].run_ids[0]).mkdir()
-        return "out of memory"
+        return TaskResult("out of memory")
 
     launcher.outcome = die_in_the_first_finetuning
     assert Counter(carry_out(path, launcher).failed.values()) == {"out of memory": 2, "not reached: out of memory": 1}
@@ -318,7 +318,7 @@ def test_a_warning_that_runs_give_in_their_logs_is_passed_on_once(study, launche
 
 @pytest.mark.slow
 def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actbench, tmp_path):
-    """Each run's fine-tuning warns of the length, and of its own number of cut examples."""
+    """Each run's fine-tuning warns of its own number of cut examples."""
     follow_up = finetuning(tmp_path, tasks=("sst2", "mrpc"), length=512) | {"draws": "per_pair"}
     for split in ("train", "dev"):
         rows = "".join(f"{'stone ' * 2 * n}{split}\t{n % 2}\n" for n in range(40))
@@ -328,8 +328,7 @@ def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actben
     while_running = lines[lines.index("finished runs: 0; tasks to do: 4") + 2 : -2]
     warnings = [line for line in while_running if line.startswith("warning: ")]
     assert [line[:5] for line in while_running if line not in warnings] == ["[1/4]", "[2/4]", "[3/4]", "[4/4]"]
-    for words in ("length is 32, not 512", "examples are cut"):
-        assert sum(words in line for line in warnings) == 1
+    assert sum("examples are cut" in line for line in warnings) == 1
     assert "epoch  1 of 1" in "".join(file.read_text() for file in (tmp_path / "runs/small/logs").iterdir())
 
 

@@ -15,10 +15,10 @@ class Breaks(Activation):
     def __init__(self):
         super().__init__()
         self.a = torch.nn.Parameter(torch.tensor(0.5))
-        self.steps = 0
+        self.register_buffer("steps", torch.tensor(0))
 
     def compute(self, x):
-        self.steps += self.training
+        self.steps.add_(self.training).clamp_(max=4)  # the step that fails is counted too
         way = os.environ.get("BREAKS") if self.steps > 3 or (self.steps == 3 and not self.training) else None
         if way == "gradient":
             return self.a * x + (self.a - self.a.detach()).sqrt()  # whose slope is infinite there

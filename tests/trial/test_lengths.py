@@ -70,7 +70,8 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert trained() == dict.fromkeys([*as_written, ("relu", True, True)], 6)
 
     report = json.loads(done.stdout)
-    assert [row["verdict"] for row in report["results"]] == ["baseline", "better", "level"]
+    assert [row["verdict"] for row in report["results"]] == ["baseline", "better", "worse"]
+    assert [row["below_margin"] for row in report["results"]] == [False, False, True]
     assert [row["verdict"] for row in report["first_look"]] == ["baseline", "worse", "better"]
     assert [row["worth"] for row in report["results"]] == [None] * 3
     relu, silu = report["advice"]
@@ -81,7 +82,7 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     again = command(*shlex.split(report["command"])[1:])
     assert not any(words in again.stderr for words in ("comes after", "[1/", "scale too"))
     assert again.stdout.count("\nfirst look ") == again.stdout.count("\nlong runs ") == 2
-    assert "within ±0.005" in again.stdout and list(report["training_lines"]) == ["relu"]
+    assert "by less than the margin" in " ".join(again.stdout.split()) and list(report["training_lines"]) == ["relu"]
     assert '\n  actbench.swap(model, "relu", from_scratch=True, plain_blocks=True)\n' in again.stdout
 
     relu, gelu = (report["units"][name] for name in ("relu", "gelu"))

@@ -173,7 +173,8 @@ def _rows(subject: Subject) -> str:
         return "token by token"
     for x in inputs:
         x[1, 5] += 0.5
-    changed = (module(*inputs) != before).nonzero().tolist()
+    is_same = torch.isclose(module(*inputs), before, rtol=0, atol=0, equal_nan=True)
+    changed = (~is_same).nonzero().tolist()
     if any(row != 1 for row, _ in changed):
         raise Finding("a row's output depends on another row")
     if any(column != 5 for _, column in changed) and not module.whole_row:

@@ -43,8 +43,7 @@ def is_as_configured(model: Any) -> bool:
             built = type(model)(copy.deepcopy(model.config)).eval()
         if _shapes(built) != {name: shape for name, shape in _shapes(model).items() if not name.endswith(RECORD)}:
             return False
-        fixed = filter(_is_fixed, all_slots(model))
-        return all(are_equal(slot.get(), slot_at(built, slot.name).get(), slot.width) for slot in fixed)
+        return all(_are_equal(slot, slot_at(built, slot.name)) for slot in all_slots(model) if _is_fixed(slot))
     return False
 
 
@@ -58,8 +57,7 @@ def _is_fixed(slot: Slot) -> bool:
     return bool(record_of(function)) or not isinstance(function, nn.Module) or not tensors_of(function)
 
 
-def are_equal(first: Any, second: Any, width: int | None) -> bool:
-    """Whether two activations compute the same function."""
-    x = assumed_inputs(width or PROBE_WIDTH).double()
+def _are_equal(first: Slot, second: Slot) -> bool:
+    x = assumed_inputs(first.width or PROBE_WIDTH).double()
     x = torch.cat([x, 100 * x])  # a clamp may be far out
-    return torch.allclose(on_cpu_in_fp64(first)(x), on_cpu_in_fp64(second)(x), atol=1e-5)
+    return torch.allclose(on_cpu_in_fp64(first.get())(x), on_cpu_in_fp64(second.get())(x), atol=1e-5)

@@ -20,15 +20,11 @@ from actbench.activations.base import Activation
 from actbench.activations.swapping.adapters import PROMPT_LEARNING, adapters_with_activations, adopt_activations
 from actbench.activations.swapping.checks import is_as_configured
 from actbench.activations.swapping.record import RECORD, record_of
-from actbench.activations.swapping.restoring import (
-    NEEDS_RESTORE,
-    block_until_restored,
-    check_restored,
-    lacks_saved_activations,
-)
+from actbench.activations.swapping.restoring import NEEDS_RESTORE, block_until_restored, check_restored
 from actbench.errors import BadInput, Problem
 
 WEIGHTS_FILE = "transformers_weights"  # the key of config.json that every architecture validates before it loads
+NOTE_FILE = "swapped_activations.txt"  # it outlasts a config.json that is written again
 ADAPTER_MARK = " (this adapter has swapped activations: load it into actbench.restore(base_model, FOLDER))"
 
 Method = Callable[..., Any]
@@ -64,7 +60,10 @@ def _save_model(save: Method, model: Any, args: Arguments, kwargs: Keywords) -> 
         return result
 
     folder = Path(given["save_directory"])
-    if not is_as_configured(model):
+    if is_as_configured(model):
+        (folder / NOTE_FILE).unlink(missing_ok=True)
+    elif folder.is_dir():
+        (folder / NOTE_FILE).write_text(f"To load this model, {NEEDS_RESTORE}.\n", encoding="utf-8")
         with _edited(folder / "config.json") as config:
             config[WEIGHTS_FILE] = NEEDS_RESTORE
     if adapters_with_activations(model):  # after `add_adapter`, transformers saves the adapter alone
@@ -83,8 +82,9 @@ def _load_model(load: Method, _: type, args: Arguments, kwargs: Keywords) -> Any
             raise
     if is_marked:
         model, report = load(*args, **_without_mark(with_report))
-    # Its constructor may swap. And the mark is missing from a config that was replaced, or saved by 0.7.0 or earlier.
-    if not _has_swapped_activations(model) and (is_marked or lacks_saved_activations(model, report["unexpected_keys"])):
+    elif any(key.endswith(RECORD) for key in report["unexpected_keys"]):  # the config may have been replaced
+        is_marked = Path(model.name_or_path, NOTE_FILE).is_file()
+    if is_marked and not _has_swapped_activations(model):  # its constructor may swap
         block_until_restored(model, of_adapter=False)
     _check_coefficients(model, report["missing_keys"])
     return (model, report) if kwargs.get("output_loading_info") else model

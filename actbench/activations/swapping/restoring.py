@@ -1,7 +1,7 @@
 """Builds a saved model's swapped activations again, in a model that has the original ones."""
 
 import contextlib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from actbench.activations.base import Activation
 from actbench.activations.distance import relative_error
 from actbench.activations.swapping.adapters import active_adapter, end_loans, is_of_adapter, lend
-from actbench.activations.swapping.checks import are_equal, watch
+from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.plain_blocks import plain_as_saved
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
@@ -66,29 +66,6 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
     for module in model.modules():
         if of_adapter in vars(module).get(BLOCKS, {}):
             vars(module)[BLOCKS].pop(of_adapter).remove()
-
-
-def lacks_saved_activations(model: Any, unexpected_keys: Collection[str]) -> bool:
-    """Whether a model from `from_pretrained` computes other activations than its checkpoint has recorded."""
-    prefixes = tuple(key.removesuffix(RECORD) for key in unexpected_keys if key.endswith(RECORD))
-    if any(key.startswith(prefixes) and not key.endswith(RECORD) for key in unexpected_keys):
-        return True  # coefficients were dropped
-    folder = Path(model.name_or_path)
-    if not prefixes or not any(folder.glob("*.safetensors")):
-        return False
-    try:  # a fixed function is right if the user has named it in the config
-        with contextlib.ExitStack() as stack, evaluating(model), torch.device("cpu"):
-            state, slots = _Files(folder, stack), all_slots(model)
-            return not all(_computes_as_saved(slots, state, key) for key in state if key.endswith(RECORD))
-    except BadInput:  # such as a user's own code, which no config can name
-        return True
-
-
-def _computes_as_saved(slots: list[Slot], state: Mapping[str, Tensor], key: str) -> bool:
-    record, prefix = read_record(state[key], key), key.removesuffix(RECORD)
-    refuse_code(record, "pass trust_code=True")
-    slot = _find_slot(slots, record, prefix.removesuffix("."))
-    return not record.takes_value and are_equal(slot.get(), rebuild(record, state, prefix), record.width)
 
 
 def block_until_restored(model: nn.Module, of_adapter: bool) -> None:

@@ -206,8 +206,8 @@ def test_a_stored_run_of_a_refused_activation_is_found(value, project, tiny_reci
     with monkeypatch.context() as unchecked:
         unchecked.setattr(plan, "check_copies", lambda _: None)
         hashes = single_file_hashes(load_recipe(arguments[0], arguments[1:]))
-        for module in ("plan", "compat", "pretrain"):
-            unchecked.setattr(f"actbench.training.{module}.code_hashes", lambda *_, **__: hashes)
+        for module in ("training.plan", "legacy.compat", "training.pretrain"):
+            unchecked.setattr(f"actbench.{module}.code_hashes", lambda *_, **__: hashes)
         stored = train(*arguments)
     said = []
     assert plan_run(*arguments, say=said.append).folder == stored.folder

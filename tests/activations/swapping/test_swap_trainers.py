@@ -203,8 +203,8 @@ def test_a_coefficient_can_be_read_while_its_offset_is_still_on_the_meta_device(
 def test_a_saved_swap_is_noticed_although_its_config_was_overwritten(tmp_path, name, configured):
     model, batch = build("gpt2")
     actbench.swap(model, name, from_scratch=True)
-    model.save_pretrained(tmp_path)
     model.config.activation_function = configured
+    model.save_pretrained(tmp_path)
     model.config.save_pretrained(tmp_path)
     loaded = type(model).from_pretrained(tmp_path)
     if name != configured:
