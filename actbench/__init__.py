@@ -142,8 +142,8 @@ def parameter_groups(
     """Returns an optimiser's groups of the parameters that learn, named "matrices", "vectors" and "activation".
 
     Only the matrices have `weight_decay`, which is the optimiser's by default. `activation_lr` is the coefficients'
-    rate: by default 1e-3 where `swap` has whitened them, and `lr` elsewhere. Warns if the swapped activations are
-    frozen.
+    rate: by default 1e-3 where `swap` has whitened them, and `lr` elsewhere. With whitened coefficients and an
+    `lr` above 1e-3, raises BadInput unless it is given. Warns if the swapped activations are frozen.
     """
     from actbench.activations.swapping import swap as swapping
 

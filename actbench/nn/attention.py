@@ -164,7 +164,7 @@ class Attention(nn.Module):
         """Whether torch's fused kernel computes the formula, given the keys (B, H, T, C).
 
         The kernel never stores the (T, T) weights. But on a CPU it multiplies head by head, which is slow for short
-        sequences: at 128 tokens on Zen 5, its two passes take three to four times as long (docs/speed.md).
+        sequences: at 128 tokens on Zen 5, a GPT's two passes take four to five times as long (docs/speed.md).
         """
         if self.dropout.active:
             return self.fused_dropout

@@ -22,7 +22,7 @@ def main(device):
         model = block().to(device)
         actbench.swap(model, name, sample=sample)
         model(x).square().mean().backward()
-        torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-2)).step()
+        torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-2, activation_lr=1e-3)).step()
         state = model.state_dict()
         for inputs in (x, sample):
             restored = actbench.restore(block().to(inputs.device), state)

@@ -34,7 +34,7 @@ def sharded(model, **options):
 
 
 def step(model, x=X):
-    optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-2))
+    optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-2, activation_lr=1e-3))
     (model(x) + model(-x)).square().mean().backward()
     optimizer.step()
     return model

@@ -65,7 +65,6 @@ class MotifGLU(Activation):
 
     The `scale` of 0.5 is second-hand, from third parties' ports. The weights start at 1/3, as in Motif's code for
     inference; their start in training is not published. Its routed experts also clip the bias, which this does not.
-    Swap it into a trained model with `fit=False`: a fit saturates the sigmoids, which then hardly learn.
     """
 
     spelling = "Motif-GLU"

@@ -142,11 +142,13 @@ def _fit(
 
 
 def started_by_options(record: SwapRecord, activation: Activation) -> set[str]:
-    """The names of the coefficients whose starting values the options set. `activation` is newly built from `record`.
+    """The coefficients that keep their start, as the options set it. `activation` is newly built from `record`.
 
     A user's option may have any name, so it is known by its effect: with another value, a coefficient starts elsewhere.
     """
     starts = trainable(activation)
+    if record.name == "motif_glu":  # a fit would saturate its sigmoids, which then hardly learn
+        return {name for name in starts if name.endswith("weight")}
     if is_built_in(record.name):
         has_inner_start = STARTS.intersection(record.options.get("inner_options") or {})
         return {name for name in starts if has_inner_start and name.startswith("inner.")}

@@ -263,8 +263,9 @@ def parameter_groups(
     """See `actbench.parameter_groups`."""
     _check_frozen(model)
     if activation_lr is None and lr > WHITENED_LR and any(map(_is_whitened, model.modules())):
-        slower = f"the coefficients learn at an activation_lr of {WHITENED_LR:g}, more slowly than the weights"
-        warnings.warn(f"{slower}, which suits a trained model. {FROM_SCRATCH}", stacklevel=3)
+        message = f"lr={lr:g} suits a new model, but the activations were swapped as into a trained one"
+        hint = f"swap with from_scratch=True; or, for a trained model, give activation_lr, usually {WHITENED_LR:g}"
+        raise BadInput(Problem(message, hint=hint))
     settings: dict[nn.Parameter, tuple[str, float, float | None]] = {}  # name of the group, rate and weight decay
     for module in model.modules():
         if isinstance(module, Activation):

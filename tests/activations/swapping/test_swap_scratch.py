@@ -12,6 +12,7 @@ from actbench.activations.notation import name_and_options
 from actbench.activations.swapping.scratch import training_lines
 from actbench.activations.swapping.slots import all_slots
 from actbench.config import load_recipe
+from actbench.errors import BadInput
 from actbench.nn.build import build as build_ours
 from actbench.training.optimization.optimizer import make_optimizer
 from support.faults import refusal
@@ -126,7 +127,7 @@ def test_a_swap_for_a_trained_model_names_the_other_way():
     model = Gpt()
     assert "from_scratch" not in repr(actbench.swap(model, "prelu", from_scratch=True))
     assert "from_scratch=True" in repr(actbench.swap(model, "prelu"))
-    with pytest.warns(UserWarning, match="more slowly than the weights.*from_scratch=True"):
+    with pytest.raises(BadInput, match=r"suits a new model.*from_scratch=True"):
         actbench.parameter_groups(model, lr=0.01)
 
 

@@ -220,3 +220,12 @@ def test_prompt_tuning_which_would_lose_the_activations_is_refused_in_either_ord
     model, _ = build("gpt2")
     actbench.swap(model, "raf")
     assert "use LoRA" in refusal(peft.get_peft_model, model, config)
+
+
+def test_a_fit_leaves_the_sigmoids_of_motif_glu_unsaturated():
+    model, batch = build("llama")
+    actbench.swap(model, "motif_glu", sample=batch)
+    (weight, *_) = (
+        value for key, value in model.state_dict().items() if key.endswith("weight") and value.shape == (3,)
+    )
+    torch.testing.assert_close(weight, torch.full((3,), 1 / 3))
