@@ -204,8 +204,8 @@ def test_such_a_run_resumes_and_is_measured_and_generates(recipe, tmp_path):
         (result,) = json.loads(command("eval", "perplexity", run.folder, "--json", *corpus).stdout)["results"]
         assert result["loss"] == pytest.approx(run.summary["validation_loss"], abs=0.03)
         assert result["bits_per_byte"] == pytest.approx(result["loss"] / math.log(2) * len(VAL) / len(text.encode()))
-    generated = command("generate", run.folder, "abZ", "--max-tokens", 5)
-    assert len(generated.stdout) == 9 and "no token for 'Z'" in generated.stderr
+    assert len(command("generate", run.folder, "abc", "--max-tokens", 5).stdout) == 9
+    assert "no token for 'Z'" in command("generate", run.folder, "abZ", check=2).stderr
     assert json.loads(command("data", "prepare", "-r", recipe, "--json").stdout)["tokens"]["train"] == len(TRAIN)
 
 
