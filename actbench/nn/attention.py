@@ -178,7 +178,8 @@ class Attention(nn.Module):
         if self.causal and documents is None and not self.prefers_recent:  # the fastest kernels take no mask
             return F.scaled_dot_product_attention(q, k, v, dropout_p=dropout_p, is_causal=True)
         mask = self._mask(k, documents, real)
-        return F.scaled_dot_product_attention(q, k, v, None if mask is None else mask.to(q.dtype), dropout_p)
+        mask = None if mask is None else mask.to(q.dtype)
+        return F.scaled_dot_product_attention(q, k, v, attn_mask=mask, dropout_p=dropout_p)
 
     def _polynomial_attention(
         self, kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, documents: Tensor | None, real: Tensor | None

@@ -95,8 +95,8 @@ def test_a_table_follows_each_files_class_names_and_leaves_out_rows_without_a_la
     stored(["good", "bad"], [0, 1, -1, 1], text="a").to_parquet(tmp_path / "train.parquet")
     stored(["bad", "good"], [0, 1], text="b").to_parquet(dev := tmp_path / "validation.parquet")
     data = load_table(TableSection(data=str(tmp_path)))
-    assert data.task.labels == ("bad", "good")
-    assert [example.label for example in (*data.train, *data.evaluation["dev"])] == [1, 0, 0, 0, 1]
+    assert data.task.labels == ("good", "bad")
+    assert [example.label for example in (*data.train, *data.evaluation["dev"])] == [0, 1, 1, 1, 0]
     assert read_labelled(dev, data.task, data.facts)[0] == data.evaluation["dev"]
     stored(["bad", "good"], [-1, -1], text="b").to_parquet(dev)
     assert "no row has a label" in refusal(load_table, TableSection(data=str(tmp_path)))

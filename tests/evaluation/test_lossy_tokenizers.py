@@ -28,7 +28,7 @@ def summary_of(plan):
 
 def test_there_are_no_bits_per_byte_without_case_and_spaces(uncased, decoder, tmp_path):
     summary = summary_of(plan_perplexity(uncased, None, tmp_path))
-    assert summary["bits_per_byte"] is None and summary["tokenizer_drops"] == ["case", "white space"]
+    assert summary["bits_per_byte"] is None and summary["tokenizer_drops"] == ["case", "accents", "white space"]
     assert summary_of(plan_perplexity(decoder, None, tmp_path))["bits_per_byte"] > 1
 
 

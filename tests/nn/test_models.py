@@ -91,7 +91,7 @@ def test_the_fused_kernel_of_long_sequences_computes_the_formula(monkeypatch, fa
         model, inputs = randomized(Gpt(gpt_section(), VOCABULARY, LENGTH)), (ids(),)
     written_out = model.encode(*inputs)
     monkeypatch.setattr("actbench.nn.attention.FUSED_FROM_TRAINING", 17)
-    monkeypatch.delattr("actbench.nn.attention.Attention._weights")
+    monkeypatch.delattr("actbench.nn.attention.attention")
     assert_same(model.encode(*inputs), written_out, model)
 
 

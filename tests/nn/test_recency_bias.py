@@ -75,5 +75,5 @@ def test_long_sequences_get_the_same_gradients_from_the_fused_kernel(monkeypatch
 
     plain = gradient()
     monkeypatch.setattr("actbench.nn.attention.FUSED_FROM_TRAINING", 8)
-    monkeypatch.delattr("actbench.nn.attention.Attention._weights")
+    monkeypatch.delattr("actbench.nn.attention.attention")
     torch.testing.assert_close(gradient(), plain)
