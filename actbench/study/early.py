@@ -11,7 +11,6 @@ from actbench.report.numbers import join
 from actbench.report.page import StudyText
 from actbench.report.tables.table import Table
 from actbench.report.tables.verdicts import claims_table, verdicts_table
-from actbench.store import Run
 from actbench.study.graph import Graph
 from actbench.study.node import Node
 from actbench.study.tasks import Task
@@ -74,7 +73,6 @@ def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]
         node for node in graph.nodes if node.model in control_models and node.best is not None and node.run.manifest
     ]
     runs = graph.compared(node.run for node in (*nodes, *of_controls))
-    grids = dict.fromkeys(node.tuning_runs for node in nodes if node.best is not None)
-    tuning_runs = [Run(folder) for grid in grids for folder in grid]
+    tuning_runs = [run for grid in graph.grids for run in grid]
     stated, controls = study.comparisons, study.controls
     return compare(runs, study.all_baselines, study.chosen, stated, study.margin, text.claim_of, controls, tuning_runs)

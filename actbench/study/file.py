@@ -31,7 +31,7 @@ from actbench.study.reading.changes import (
 )
 from actbench.study.reading.claimed import Problems
 from actbench.study.reading.jobs import Draft, Job
-from actbench.study.schema import Experiment, Study
+from actbench.study.schema import Experiment, Study, keys_of
 from actbench.training.hf.import_model import PREFIX, checkpoint_source
 from actbench.training.hf.pretrained import open_checkpoint
 
@@ -58,6 +58,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     path = find_file(path)
     recipe_changes = apply_changes(changes, source)
     study = validate(source, Study)
+    _check_joint_axes(study, source)
     _check_size(study, source)
     problems: list[Problem] = []
     jobs: list[list[Job]] = []  # by experiment
@@ -159,6 +160,21 @@ def _with_names_of_runs(study: Study, activations: set[str]) -> Study:
     return respelt(study, "baseline").model_copy(update=parts)
 
 
+def _check_joint_axes(study: Study, source: Source) -> None:
+    """Raises BadInput unless each entry of an axis with several keys has one value per key."""
+    problems = []
+    for i, experiment in enumerate(study.experiments):
+        for axis, rows in experiment.axes.items():
+            n_keys, key = len(keys_of(axis)), f"experiments.{i}.axes.{axis}"
+            for j, row in enumerate(rows if n_keys > 1 else ()):
+                if not isinstance(row, list) or len(row) != n_keys:
+                    message = f"entry {j + 1} must be a list of {n_keys} values, one for each key"
+                    hint = "as in model.d_model, model.d_ff: [[64, 256], [128, 512]]"
+                    problems.append(Problem(message, source.place(f"{key}.{j}"), key, hint))
+    if problems:
+        raise BadInput(problems)
+
+
 def _check_size(study: Study, source: Source) -> None:
     """Raises BadInput for more combinations than can be planned, and says so if planning them takes a while."""
     n_runs = n_finetunings = 0
@@ -200,8 +216,14 @@ def _combinations(axes: Mapping[str, list[Any]], study: Source, key: str) -> lis
     by_axis = []
     for name, values in axes.items():
         place = study.place(f"{key}.{name}")
-        by_axis.append([override_source(name, value, place) for value in values])
+        by_axis.append([_change(keys_of(name), value, place) for value in values])
     return list(itertools.product(*by_axis))
+
+
+def _change(keys: list[str], entry: Any, place: str) -> Source:
+    """One entry of an axis, which has a value for each of its keys."""
+    values = entry if len(keys) > 1 else [entry]
+    return reduce(merge, (override_source(key, value, place) for key, value in zip(keys, values, strict=True)))
 
 
 def _pooling_problems(study: Study, jobs: list[list[Job]]) -> Problems:

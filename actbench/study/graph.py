@@ -14,19 +14,22 @@ from actbench.analysis.claims import PlannedMean
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
+from actbench.analysis.rates import extrapolated_rate
 from actbench.config import Recipe
 from actbench.config.placement import activation_in_label, as_label, as_recorded, short_name
+from actbench.config.sizes import apart_from_size
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.legacy.compat import candidate_names, folder_of, listing_once, run_folder
 from actbench.messages import Once, filtered, log
 from actbench.store import Run
+from actbench.store.index import flat
 from actbench.study.file import LoadedStudy, load_study
 from actbench.study.follow_ups import EvaluateFollowUp, FollowUp, announce, check_data, expected_runs, plan_follow_up
 from actbench.study.grid import Grid
 from actbench.study.labels import follow_up_titles, planned_labels
 from actbench.study.launchers.shared_code import code_key, keys_worth_sharing
-from actbench.study.node import Node, ShorterNode, TunedNode
+from actbench.study.node import ExtrapolatedNode, Node, ShorterNode, TunedNode
 from actbench.study.reading.added import warn_of_left_out
 from actbench.study.reading.changes import Changes
 from actbench.study.schema import Study
@@ -66,6 +69,12 @@ class Graph:
     def shorter_ids(self) -> set[str]:
         """The ids of the baseline's runs on a smaller budget, which are excluded from all comparisons too."""
         return {node.run.id for node in self.nodes if node.shortens}
+
+    @property
+    def grids(self) -> list[list[Run]]:
+        """The tuning runs of each grid that has made its choice."""
+        tuned = [node for node in self.nodes if isinstance(node, TunedNode) and node.best is not None]
+        return [[Run(folder) for folder in grid] for grid in dict.fromkeys(node.tuning_runs for node in tuned)]
 
     def compared(self, runs: Iterable[Run]) -> list[Run]:
         """Those of the runs that take part in comparisons."""
@@ -117,9 +126,12 @@ class Graph:
         nodes: list[Node] = []
         tuning_nodes: dict[Path, Node] = {}
         for node in self.nodes:
+            tuning_plans: list[Plan | ImportPlan] = []
             if isinstance(node, TunedNode):
                 node, tuning_plans = self._following_grid(node)
-                tuning_nodes |= {plan.folder: Node((plan,), ()) for plan in tuning_plans}
+            elif isinstance(node, ExtrapolatedNode):
+                node, tuning_plans = self._following_smaller(node)
+            tuning_nodes |= {plan.folder: Node((plan,), ()) for plan in tuning_plans}
             if not node.shortens:
                 nodes.append(node)
         return replace(self, nodes=(*tuning_nodes.values(), *nodes, *self._shorter_nodes(nodes)))
@@ -135,6 +147,16 @@ class Graph:
         if node.at_vertex is None and (rate := node.grid.vertex()) is not None:
             node = replace(node, at_vertex=self._at_rate(node.plan, rate))
         return node, tuning_plans
+
+    def _following_smaller(self, node: ExtrapolatedNode) -> tuple[ExtrapolatedNode, list[Plan | ImportPlan]]:
+        """The node at its extrapolated learning rate, once that is known, and the plans of the added tuning runs."""
+        followed = [self._following_grid(each) for each in node.smaller]
+        node = replace(node, smaller=tuple(each for each, _ in followed))
+        if all(each.best is not None for each in node.smaller):
+            rates = {each.parameters: each.plan.recipe.optimizer.lr for each in node.smaller}
+            plan = self._at_rate(node.plan, extrapolated_rate(rates, node.parameters))
+            node = replace(node, plans=(plan,), has_rate=True)
+        return node, [plan for _, plans in followed for plan in plans]
 
     def replanned(self, plan: Plan | ImportPlan, recipe: Recipe) -> Plan | ImportPlan:
         """Adapts a plan to a recipe with the same preparation key. It is not for training: a task plans anew."""
@@ -229,6 +251,7 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
     problems: list[Problem] = []
     prepared: dict[str, Plan | ImportPlan] = {}
     checked: set[str] = set()
+    across_sizes: list[tuple[Path, ...]] = []  # the keys of the nodes with `extrapolate_grid`
     for warning in loaded.warnings:
         log.warning(warning)
     warn_of_left_out(loaded.jobs, graph.folder)
@@ -273,15 +296,37 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
                 interpolates=job.interpolate_grid,
             )
             nodes[folders] = TunedNode(tuple(plans), follow_ups, grid)
+            if job.extrapolate_grid:
+                across_sizes.append(folders)
         else:
             nodes[folders] = Node(tuple(plans), follow_ups)
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
+    _extrapolate_largest(nodes, across_sizes)
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
         announce(follow_up, runs)
     first_plans = [node.plans[0] for node in nodes.values()]
     shared_code = keys_worth_sharing([plan for plan in first_plans if isinstance(plan, Plan)])
     return replace(graph, nodes=tuple(nodes.values()), shared_code=shared_code).extended()
+
+
+def _extrapolate_largest(nodes: dict[tuple[Path, ...], Node], keys: Sequence[tuple[Path, ...]]) -> None:
+    """Of the nodes that differ only in size, makes the largest follow the others, and removes its tuning runs."""
+    tuned = {key: node for key in keys if isinstance(node := nodes[key], TunedNode)}
+
+    def setup(key: tuple[Path, ...]) -> str:
+        return apart_from_size(flat(tuned[key].plans[0].recipe.model_dump(mode="json")))
+
+    for of_setup in grouped(tuned, setup).values():
+        *smaller, largest = sorted(of_setup, key=lambda key: tuned[key].parameters)
+        if len({tuned[key].parameters for key in of_setup}) < max(len(of_setup), 3):
+            message = "needs three models or more that differ in size, and only one model of each size"
+            hint = "add an axis such as model.d_model, model.d_ff: [[32, 128], [64, 256], [128, 512]]"
+            raise BadInput(Problem(message, key="extrapolate_grid", hint=hint))
+        node = tuned[largest]
+        nodes[largest] = ExtrapolatedNode(node.plans[:1], node.follow_ups, tuple(tuned[key] for key in smaller))
+        for folder in node.tuning_runs:
+            nodes.pop((folder,), None)
 
 
 def _baseline_nodes(nodes: Sequence[Node], baseline: str) -> list[Node]:

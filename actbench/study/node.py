@@ -15,7 +15,7 @@ from actbench.training.plan import Plan
 class Node:
     """One pre-training run, or a published checkpoint, and its follow-ups. A grid's tuning run is a plain node too.
 
-    A plain node has one plan. The two classes below have one for each point of a grid, and train only one of them.
+    A plain node has one plan. The subclasses wait for tuning runs, which choose their plan.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
@@ -63,6 +63,10 @@ class Node:
     def model(self) -> str:
         return self.plans[0].recipe.name
 
+    @property
+    def parameters(self) -> int:
+        return self.plans[0].model["parameters"]
+
 
 @dataclass(frozen=True)
 class TunedNode(Node):
@@ -86,6 +90,22 @@ class TunedNode(Node):
     @property
     def plan(self) -> Plan | ImportPlan:
         return self.at_vertex or super().plan
+
+
+@dataclass(frozen=True)
+class ExtrapolatedNode(Node):
+    """A run whose learning rate is extrapolated from those that grids have chosen for its `smaller` models."""
+
+    smaller: tuple[TunedNode, ...]
+    has_rate: bool = False  # until then, its plan has the grid's first learning rate
+
+    @property
+    def tuning_runs(self) -> tuple[Path, ...]:
+        return tuple(folder for node in self.smaller for folder in node.tuning_runs)
+
+    @property
+    def best(self) -> int | None:
+        return 0 if self.has_rate else None
 
 
 @dataclass(frozen=True)

@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import combinations
+from typing import Any, TypeVar
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.labels import activation_label
@@ -21,10 +22,12 @@ from actbench.report.numbers import plural
 from actbench.store import Run
 from actbench.study.follow_ups import FollowUp
 from actbench.study.graph import Graph
-from actbench.study.node import Node, TunedNode
+from actbench.study.node import ExtrapolatedNode, Node, TunedNode
 from actbench.study.selection import select
 from actbench.study.tasks import Task
 from actbench.training.plan import Plan
+
+AnyNode = TypeVar("AnyNode", bound=Node)
 
 
 def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
@@ -49,13 +52,17 @@ def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
 def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
     graph = replace(graph, required_texts=graph.required_texts | texts)
     moved = {plan.folder: graph.replanned(plan, plan.recipe) for node in graph.nodes for plan in node.plans}
-    nodes = []
-    for node in graph.nodes:
+
+    def with_moved_runs(node: AnyNode) -> AnyNode:
+        changes: dict[str, Any] = {"plans": tuple(graph.replanned(plan, plan.recipe) for plan in node.plans)}
         if isinstance(node, TunedNode):
             tuning_runs = tuple(moved[folder].folder for folder in node.tuning_runs)
-            node = replace(node, grid=replace(node.grid, tuning_runs=tuning_runs), at_vertex=None)
-        nodes.append(replace(node, plans=tuple(moved[plan.folder] for plan in node.plans)))
-    return replace(graph, nodes=tuple(nodes)).extended()
+            changes |= {"grid": replace(node.grid, tuning_runs=tuning_runs), "at_vertex": None}
+        if isinstance(node, ExtrapolatedNode):
+            changes |= {"smaller": tuple(map(with_moved_runs, node.smaller)), "has_rate": False}
+        return replace(node, **changes)
+
+    return replace(graph, nodes=tuple(map(with_moved_runs, graph.nodes))).extended()
 
 
 def check_device(graph: Graph) -> None:

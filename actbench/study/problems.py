@@ -29,7 +29,7 @@ from actbench.study.follow_ups import (
     expected_runs,
 )
 from actbench.study.reading.claimed import Problems, unmeasured
-from actbench.study.schema import RATE, Experiment, Study
+from actbench.study.schema import RATE, Experiment, Study, keys_of
 from actbench.study.shorter import why_not_shortened
 from actbench.training.hf.import_model import PREFIX
 
@@ -168,15 +168,13 @@ def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns
 
 
 def _keys_set_twice(experiment: Experiment, key: str) -> Problems:
-    """Finds recipe keys that are both an axis and in the grid, or lie within a section that is one of these."""
-    listed_under = dict.fromkeys(experiment.axes, "axes") | dict.fromkeys(experiment.grid, "grid")
-    for name, heading in listed_under.items():
-        where = f"{key}.{heading}.{name}"
-        if name in experiment.axes and name in experiment.grid:
-            yield where, f"'{name}' sets it too", "leave one of them out"
-        for section in listed_under:
-            if name.startswith(f"{section}."):
-                yield where, f"'{section}' sets it too", "leave one of them out"
+    """Finds recipe keys that are listed twice among the axes and the grid, or lie within a section that is listed."""
+    listed = [(name, f"{key}.axes.{axis}") for axis in experiment.axes for name in keys_of(axis)]
+    listed += [(name, f"{key}.grid.{name}") for name in experiment.grid]
+    for i, (name, where) in enumerate(listed):
+        for j, (other, _) in enumerate(listed):
+            if name.startswith(f"{other}.") or (name == other and j < i):
+                yield where, f"'{other}' sets it too", "leave one of them out"
 
 
 def _grid_problems(experiment: Experiment, key: str) -> Problems:
@@ -188,15 +186,16 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
             yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
         elif name == "model.attention":
             yield f"{key}.grid.{name}", "it is compared, not tuned", "put it under axes"
-        elif "." not in name:
+        elif "." not in name or "," in name:
             yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
 
     rates = set(map(str, experiment.grid.get(RATE, ())))  # as text: a faulty value may be a list, which no set holds
     hint = f"as in grid: {{{RATE}: [2e-3, 4e-3, 8e-3]}}"
     if experiment.interpolate_grid and (len(experiment.grid) > 1 or len(rates) < 3):
         yield f"{key}.interpolate_grid", f"needs a grid with three values of {RATE} or more, and no other key", hint
-    if experiment.extend_grid and (len(experiment.grid) > 1 or len(rates) < 2):
-        yield f"{key}.extend_grid", f"needs a grid with several values of {RATE}, and no other key", hint
+    for option in ("extend_grid", "extrapolate_grid"):
+        if getattr(experiment, option) and (len(experiment.grid) > 1 or len(rates) < 2):
+            yield f"{key}.{option}", f"needs a grid with several values of {RATE}, and no other key", hint
     if experiment.grid and experiment.recipe.startswith(PREFIX):
         yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
 

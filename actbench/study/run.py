@@ -137,8 +137,6 @@ def _report(graph: Graph) -> Outcome:
     begun = [run for run in known if (run.folder / "run.json").is_file()]
     finished = sum(run.manifest is not None for run in begun)
     compared = graph.compared(begun)
-    grids = dict.fromkeys(node.tuning_runs for node in graph.nodes if node.tuning_runs and node.best is not None)
-    tried = [[Run(folder) for folder in grid] for grid in grids]
     if all(run.manifest is None for run in compared):
         return Outcome(None, finished)
     report = graph.folder / "report.html"
@@ -170,7 +168,7 @@ def _report(graph: Graph) -> Outcome:
 
         fits = stored_fits(study.approximation, graph.runs)
     verdicts = write_report(
-        graph.folder, text, compared, study.all_baselines, study.chosen, fits, tried, graph.shorter_runs()
+        graph.folder, text, compared, study.all_baselines, study.chosen, fits, graph.grids, graph.shorter_runs()
     )
     return Outcome(report, finished, verdicts=verdicts)
 

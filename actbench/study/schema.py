@@ -15,7 +15,12 @@ from actbench.config.approximation import ApproximationSection
 from actbench.config.section import PathText, PositiveFloat, Section, Several
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp
 
-RATE = "optimizer.lr"  # the only key whose grid can be extended or interpolated
+RATE = "optimizer.lr"  # the only key whose grid can be extended, interpolated or extrapolated
+
+
+def keys_of(axis: str) -> list[str]:
+    """The recipe keys in an axis's name, as in "model.d_model, model.d_ff"."""
+    return [key.strip() for key in axis.split(",")]
 
 
 class Experiment(Section):
@@ -26,7 +31,8 @@ class Experiment(Section):
     published model as `hf:MODEL`"""
     axes: dict[str, Annotated[list[Any], Field(min_length=1)]]
     """keys of the recipe, or whole sections, each with a list of values. Every combination is a run. The first key
-    varies slowest: with `seed` first, whole pairs finish early"""
+    varies slowest: with `seed` first, whole pairs finish early. Keys that [vary together](studies.md#model-sizes) are
+    separated by commas, as in `model.d_model, model.d_ff: [[64, 256], [128, 512]]`"""
     grid: dict[str, Annotated[list[Any], Field(min_length=1)]] = Field(default_factory=dict)
     """keys that are tuned separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. All
     are tried on one extra seed; the lowest validation loss wins. Not for keys that change what the loss measures: text,
@@ -36,8 +42,23 @@ class Experiment(Section):
     interpolate_grid: bool = False
     """trains [between the rates of the grid](statistics.md#tuned-rates), at the vertex of the parabola through the best
     `optimizer.lr` and its two neighbours"""
+    extrapolate_grid: bool = False
+    """the largest model is not tuned. Each activation's `optimizer.lr` is [extrapolated](studies.md#model-sizes) from
+    its best values in the smaller models"""
     follow_ups: Several[FollowUp] = ()
     """[what is done with each run](#follow-ups)"""
+
+    @property
+    def values_by_key(self) -> list[tuple[str, list[Any]]]:
+        """Each recipe key of the axes with its values. An axis of several keys gives an entry for each."""
+        columns = []
+        for axis, values in self.axes.items():
+            keys = keys_of(axis)
+            if len(keys) == 1:
+                columns.append((axis, values))
+            else:
+                columns += [(key, [row[i] for row in values]) for i, key in enumerate(keys)]
+        return columns
 
 
 class Study(Section):

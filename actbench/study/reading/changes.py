@@ -62,7 +62,7 @@ class IgnoredKey(NamedTuple):
 
 def ignored_keys(changes: Source, experiment: Experiment, index: int, in_recipes: set[str]) -> Iterator[IgnoredKey]:
     """Yields each key that the experiment sets again or does not use, or that its recipes lose."""
-    listed = experiment.axes | experiment.grid
+    listed = dict(experiment.values_by_key) | experiment.grid
     varied: set[str] = set()  # an axis of whole sections varies the keys within them
     for name, values in listed.items():
         for value in values:

@@ -13,7 +13,7 @@ from actbench.training.hf.import_model import PREFIX, checkpoint_recipe
 class Job:
     """One pre-training run of a study and its follow-ups; `places` has each follow-up's (location, key) in the file.
 
-    `points` are its recipes at the other points of the experiment's grid, whose two options follow them.
+    `points` are its recipes at the other points of the experiment's grid, whose options follow them.
     """
 
     recipe: Recipe
@@ -22,6 +22,7 @@ class Job:
     points: tuple[Recipe, ...] = ()
     extend_grid: bool = False
     interpolate_grid: bool = False
+    extrapolate_grid: bool = False
 
 
 @dataclass(frozen=True)
@@ -42,5 +43,5 @@ class Draft:
         experiment = self.experiment
         resolve = checkpoint_recipe if experiment.recipe.startswith(PREFIX) else recipe_from
         first, *others = map(resolve, self.points)
-        grid_options = (experiment.extend_grid, experiment.interpolate_grid)
+        grid_options = (experiment.extend_grid, experiment.interpolate_grid, experiment.extrapolate_grid)
         return Job(first, experiment.follow_ups, self.places, tuple(others), *grid_options)

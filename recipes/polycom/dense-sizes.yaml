@@ -1,0 +1,8 @@
+# The GPT of the study polycom-sizes, which sets its width and its steps.
+# Its corpus is 387 public-domain books (166 MB), of which no run sees a token twice. To get them:
+#   git clone https://github.com/mlschmitt/classic-books-markdown library && git -C library checkout 9448827
+extends: dense-tuned.yaml
+name: dense-sizes
+
+corpus: {source: files, files: ["library/[A-H]*/*.md"]}
+validation: {fraction: 0.02}
