@@ -6,7 +6,8 @@ import pandas as pd
 from matplotlib.figure import Figure
 from study_tables import RESULTS, by_seed, read_rows, tested_alone
 
-from actbench.report.figures.drawing import MUTED, save, style
+from actbench.report.figures.colours import MUTED
+from actbench.report.figures.drawing import save, style
 from actbench.report.numbers import count
 
 LENGTHS = {"first look": "gpt-quiet", "long runs": "gpt-lasting"}  # each one's model

@@ -15,16 +15,16 @@ import raft_tables
 import raft_task_tables
 from scipy import stats
 from sources import BERT, BOOKS, MIXED_TEXT, SOURCES, Setup, Source, setup_of
-from study_tables import RESULTS, Pair, read_rows, results_of
+from study_tables import RESULTS, Pair, finding_by_seed, finding_on_tasks, read_rows, results_of
 
 from actbench.analysis.controls import ControlTest
-from actbench.analysis.estimates import Estimate, pair_up
+from actbench.analysis.estimates import Estimate
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import usual_partner
 from actbench.analysis.layer_shapes import layer_effect
 from actbench.analysis.quantities import Quantity
-from actbench.analysis.statistics import Difference, t_test
-from actbench.analysis.task_means import Results, mean_difference, shared_draws
+from actbench.analysis.statistics import Difference
+from actbench.analysis.task_means import Results, shared_draws
 from actbench.report.quantities import WORDINGS
 
 FILE = RESULTS.parent / "tests.csv"
@@ -138,9 +138,9 @@ def _of_losses(source: Source) -> Iterator[Test]:
             rows = pd.concat([rows, first[~first["activation"].isin(rows["activation"])]])
         losses = rows.pivot(index="seed", columns="activation", values="validation_loss")
         for pair in _pairs(source, model, losses.columns):
-            by_seed = pair_up(*(dict(losses[label].dropna()) for label in pair))
-            paired_rows = rows[rows["seed"].isin(list(by_seed))]
-            yield replace(_test(source, model, pair, LOSS, t_test(by_seed.values()), paired_rows), by_seed=by_seed)
+            finding = finding_by_seed(*(dict(losses[label].dropna()) for label in pair))
+            paired_rows = rows[rows["seed"].isin(list(finding.by_seed))]
+            yield replace(_test(source, model, pair, LOSS, finding.difference, paired_rows), by_seed=finding.by_seed)
 
 
 def _of_follow_ups(source: Source) -> Iterator[Test]:
@@ -168,7 +168,7 @@ def _of_measure(
         measure = subject + (f", with {examples} examples" if examples else "")
         fails_control = False
         if not of_control.empty:
-            shorter = mean_difference(results_of(of_control, quantity), results[study["baseline"]], tasks)
+            shorter = finding_on_tasks(results_of(of_control, quantity), results[study["baseline"]], tasks).difference
             fails_control = not ControlTest("", quantity, shorter).is_passed
         for pair in _pairs(source, model, results):
             treatment, rival = (results[label] for label in pair)
@@ -193,14 +193,14 @@ def _subjects(tasks: Sequence[str], quantity: Quantity) -> dict[str, list[str]]:
 
 def _difference(treatment: Results, rival: Results, tasks: Sequence[str], *, has_draws: bool) -> Difference:
     """Where all pairs share a few draws of the examples, those draws are the independent units if they vary more."""
-    over_seeds = mean_difference(treatment, rival, tasks)
+    over_seeds = finding_on_tasks(treatment, rival, tasks).difference
     if not has_draws or len(shared_draws(rival[tasks[0]])) < 2:
         return over_seeds
 
     def by_draw(results: Results) -> Results:
         return {task: {seeds[::-1]: score for seeds, score in results[task].items()} for task in tasks}
 
-    over_draws = mean_difference(by_draw(treatment), by_draw(rival), tasks)
+    over_draws = finding_on_tasks(by_draw(treatment), by_draw(rival), tasks).difference
     return max(over_seeds, over_draws, key=lambda difference: difference.estimate.error or 0.0)
 
 
@@ -245,7 +245,7 @@ def _of_changes(tests: Sequence[Test]) -> Iterator[Test]:
     ):
         for (*where, name), test in to_gelu.items():
             if tuple(where) == later and (first := to_gelu.get((*earlier, name))):
-                change = t_test(pair_up(test.by_seed, first.by_seed).values())
+                change = finding_by_seed(test.by_seed, first.by_seed).difference
                 measure = f"change of the {LOSS} from {first.model}"
                 yield replace(test, measure=measure, estimate=change.estimate, runs=first.runs + test.runs, by_seed={})
 
@@ -266,7 +266,7 @@ def _of_published_models() -> Iterator[Test]:
                 given = [f"{settings[key]}={value}" for key, value in zip(keys, values, strict=True) if pd.notna(value)]
                 label = f"raf ({', '.join([*given, *['clipped'] * bool(clip_norm)])})"
                 scores = (dict(zip(side["seed"], side["score"], strict=True)) for side in (runs, gelu))
-                difference = t_test(pair_up(*scores).values())
+                difference = finding_by_seed(*scores).difference
                 remark = OTHER_PRECISION if (task, values[0]) == ("sst2", 2e-4) else "pairs of fine-tunings"
                 test = Test(label, "gelu", f"score on {task}", difference.estimate, difference.pairs, name, model)
                 yield replace(test, runs=(*runs["run"], *gelu["run"]), remark=remark)
@@ -280,11 +280,11 @@ def _without_runs() -> Iterator[Test]:
         test = Test(row.activation, row.against, row.measure, estimate, row.pairs, row.study, row.recipe)
         yield replace(test, setup=setup, text=MIXED_TEXT)
     losses = read_rows("raft-text-losses").query("stated")
-    stalled = t_test(losses["raf"] - losses["gelu"])
+    stalled = finding_by_seed(dict(losses["raf"]), dict(losses["gelu"])).difference
     test = Test("raf", "gelu", LOSS, stalled.estimate, stalled.pairs, "raft-text", "raft-bert-mini")
     yield replace(test, setup=setup_of("raft/mini/pretrain-bert-gelu"), text=MIXED_TEXT, remark=STALLS)
     losses = read_rows("trainer-runs").pivot(index="seed", columns="activation", values="validation_loss")
     for name in losses.columns.drop("gelu"):
-        difference = t_test(losses[name] - losses["gelu"])
+        difference = finding_by_seed(dict(losses[name]), dict(losses["gelu"])).difference
         test = Test(name, "gelu", f"{LOSS} a byte", difference.estimate, difference.pairs, "trainer", TUTORIALS_MODEL)
         yield replace(test, text=BOOKS, remark="another trainer")

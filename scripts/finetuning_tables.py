@@ -1,9 +1,8 @@
 """The tables of scores on tasks in the manual, from the fine-tunings in results/."""
 
 import pandas as pd
-from study_tables import RESULTS, read_rows
+from study_tables import RESULTS, finding_by_seed, read_rows
 
-from actbench.analysis.statistics import paired_difference
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd
 
 BERT_BASE = "bert-base-uncased"
@@ -48,7 +47,7 @@ def _cells(tasks: list[str], scores: pd.DataFrame, gelu: pd.DataFrame | None = N
 
 
 def _gain(scores: pd.Series, gelu: pd.Series) -> str:
-    difference = paired_difference(dict(scores), dict(gelu))
+    difference = finding_by_seed(dict(scores), dict(gelu)).difference
     assert difference.mean is not None and difference.interval_95 is not None
     mean, low, high = map(fixed(1, "+"), (difference.mean, *difference.interval_95))
     return f"{mean} [{low}, {high}]"

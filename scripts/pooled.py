@@ -9,7 +9,6 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from statistics import fmean
 
 import numpy as np
 from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_TASKS_THAT_COUNT, SHAPES, Test, all_tests
@@ -18,8 +17,9 @@ from statsmodels.stats.meta_analysis import combine_effects
 from study_tables import RESULTS, at_most, markdown
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.estimates import Estimate, paired
-from actbench.analysis.verdicts import Direction, Policy, decide, in_words, on_claim
+from actbench.analysis.estimates import Estimate
+from actbench.analysis.pooling import merged_by_seed, pooled_verdict
+from actbench.analysis.verdicts import Direction, in_words
 from actbench.report.evidence import Evidence, Point
 from actbench.report.figures.evidence import plot_evidence
 from actbench.report.numbers import millions, value_range, with_interval
@@ -72,7 +72,8 @@ class Claim:
         if all(test.fails_control for test in self.pooled_tests):
             return "no verdict"
         n_pairs = sum(test.pairs for test in self.pooled_tests)
-        return in_words(on_claim(decide(self.estimate.interval(), n_pairs, Policy(better=self.better))))
+        by_setup = [pool(tests) for tests in grouped(self.pooled_tests, _unit).values()]
+        return in_words(pooled_verdict(self.estimate, by_setup, n_pairs, self.better))
 
     def cell(self, estimate: Estimate | None = None) -> str:
         """The pooled difference, or another, with its interval."""
@@ -104,8 +105,7 @@ def _unit(test: Test) -> object:
 def _merged(tests: Sequence[Test]) -> Estimate:
     if len(tests) == 1:
         return tests[0].estimate
-    by_seed = grouped((pair for test in tests for pair in test.by_seed.items()), lambda pair: pair[0])
-    return paired([fmean(difference for _, difference in pairs) for pairs in by_seed.values()])
+    return merged_by_seed([test.by_seed for test in tests])
 
 
 def _setup(test: Test) -> Setup:

@@ -4,14 +4,15 @@ raft-tasks.yaml and raft-draws.yaml state the tests.
 """
 
 from collections.abc import Sequence
+from itertools import product
 from typing import NamedTuple
 
-from study_tables import findings_on, read_rows, results_of
+from study_tables import finding_on_tasks, findings_on, read_rows, results_of
 
 from actbench.analysis.findings import Finding
 from actbench.analysis.quantities import METRICS
-from actbench.analysis.statistics import Difference, corrected
-from actbench.analysis.task_means import Results, mean_difference, task_means
+from actbench.analysis.statistics import Difference
+from actbench.analysis.task_means import Results, task_means
 from actbench.data.tasks.glue import GROUPS
 from actbench.report.numbers import SCORE, difference_cell
 from actbench.report.spelling import task_title
@@ -45,7 +46,7 @@ class Setting(NamedTuple):
         return results_of(runs[is_of_row & (runs["train_size"] == self.train_size)])
 
     def difference(self, row: str, against: str = GELU) -> Difference:
-        return mean_difference(self.results(row), self.results(against), self.tasks)
+        return finding_on_tasks(self.results(row), self.results(against), self.tasks, METRICS["score"]).difference
 
     def as_reported(self, row: str) -> Finding:
         """The difference to GELU with the correction of the study's report, which tests claims and controls alone."""
@@ -86,8 +87,12 @@ def tables() -> dict[str, str]:
 
 def learning_minus_fixed() -> dict[Setting, Difference]:
     """What RAF gains by learning on in fine-tuning, on the tasks that count. The settings are corrected together."""
-    differences = corrected([setting.that_counts.difference(RAF, FIXED) for setting in SETTINGS])
-    return dict(zip(SETTINGS, differences, strict=True))
+    results = {}
+    for setting, row in product(SETTINGS, (RAF, FIXED)):
+        results[f"{row} {setting.title}"] = {task: setting.results(row)[task] for task in setting.that_counts.tasks}
+    pairs = [(f"{RAF} {setting.title}", f"{FIXED} {setting.title}") for setting in SETTINGS]
+    findings = findings_on(results, pairs, METRICS["score"])
+    return {setting: findings[pair].difference for setting, pair in zip(SETTINGS, pairs, strict=True)}
 
 
 def _without_model(rule: str) -> Results:

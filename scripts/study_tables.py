@@ -71,6 +71,19 @@ def findings_on(
     return dict(zip(pairs, compare(observations, questions, Policy(margin=margin)), strict=True))
 
 
+def finding_on_tasks(treatment: Results, baseline: Results, tasks: Sequence[str], metric: Metric = LOSS) -> Finding:
+    """The finding on the mean over these tasks, corrected for no other test."""
+    sides = {"treatment": treatment, "baseline": baseline}
+    results = {label: {task: side.get(task, {}) for task in tasks} for label, side in sides.items()}
+    return findings_on(results, [("treatment", "baseline")], metric)["treatment", "baseline"]
+
+
+def finding_by_seed(treatment: Mapping[int, float], baseline: Mapping[int, float]) -> Finding:
+    """Likewise for one value per seed."""
+    first, second = ({"": {(seed, 0): value for seed, value in side.items()}} for side in (treatment, baseline))
+    return finding_on_tasks(first, second, [""])
+
+
 def tested_together(losses: pd.DataFrame, pairs: list[Pair], margin: float = MARGIN) -> dict[Pair, Finding]:
     """`findings_on` a table with a row for each seed, and a column for each label."""
     results = {label: {"": {(seed, 0): loss for seed, loss in losses[label].dropna().items()}} for label in losses}

@@ -52,6 +52,7 @@ class Activation(nn.Module):
     surrogate_gradient: ClassVar[bool] = False  # the backward pass is meant to differ from the derivative
     weight_decay: ClassVar[float] = 0.0  # of the coefficients, unless a recipe says otherwise
     lr_multiplier: ClassVar[float] = 1.0  # of the model's learning rate, unless a recipe says otherwise
+    not_fitted: ClassVar[tuple[str, ...]] = ()  # coefficients that keep their initial values in a swap
     native_low_precision: ClassVar[bool] = False  # True: torch's own kernel already computes in fp32 inside
     compute: Callable[..., Tensor]  # the function itself: (..., F) -> (..., F)
     block_width: int | None = None  # F, where the activation was made for a certain width
@@ -132,7 +133,7 @@ class Activation(nn.Module):
         if not self.whole_row:
             if self.block_width is None or not self.differs_by_channel:
                 return self._with_unit_value(x)
-            return self._with_unit_value(x[:, None].expand(-1, self.block_width)).mean(-1)
+            return self.channel_curves(x).mean(-1)
         if self.block_width not in (None, inputs.shape[1]):
             inputs = inputs[:, torch.linspace(0, inputs.shape[1] - 1, self.block_width).long()]
         total = torch.zeros_like(x)
@@ -142,6 +143,10 @@ class Activation(nn.Module):
             rows[:, column] = x
             total += self._with_unit_value(rows)[:, column] / PROBES
         return total
+
+    def channel_curves(self, x: Tensor) -> Tensor:
+        """Each channel's function at `x` (N,), as (N, F). It is for an element-wise activation of a known width."""
+        return self._with_unit_value(x[:, None].expand(-1, self.block_width or 1))
 
     def _with_unit_value(self, x: Tensor) -> Tensor:
         """The activation as written; a gated one as a function of its gate, with a value of 1."""

@@ -189,7 +189,7 @@ class ClaimFinding(NamedTuple):
     verdict: Verdict
     difference: Difference | None = None
     p_value: float | None = None
-    why: str = ""  # the reason that it cannot be judged
+    why: str = ""  # the reason that it cannot be judged, or has no p
     effect: LayerEffect | None = None
     control: ControlTest | None = None
     holds_paper: bool | None = None  # whether the interval holds the claim's `published_points`
@@ -370,11 +370,11 @@ def _on_difference(claim: Claim, model: str, finding: Finding, test: Test) -> Cl
     """The verdict on a finding. `test` is against the claim's margin; without one, it is the finding's own."""
     p, interval = test
     difference = finding.difference
-    if p is None or not finding.has_verdict:
+    if not finding.has_verdict:
         return ClaimFinding(model, "cannot be judged", difference, p, finding.reason)
     verdict = on_claim(decide(interval, difference.pairs, Policy(better=claim.expected_direction)))
     holds_paper = None
     if claim.published_points is not None and difference.interval is not None:
         low, high = difference.interval
         holds_paper = low <= claim.published_points <= high
-    return ClaimFinding(model, verdict, difference, p, holds_paper=holds_paper)
+    return ClaimFinding(model, verdict, difference, p, finding.reason, holds_paper=holds_paper)

@@ -108,6 +108,11 @@ class Cohort:
         return [run for variant in self.variants for run in variant.runs.values()]
 
     @property
+    def parameters(self) -> int:
+        """The size of its pre-trained model with GELU, which is the same for all of its variants."""
+        return size_with_gelu(self.variants[0].first)
+
+    @property
     def title(self) -> list[str]:
         """The name, and the task or text if there is one."""
         return [part for part in (self.name, self.task, self.text_label) if part]
@@ -167,13 +172,19 @@ def grouped(items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list
     return groups
 
 
+def size_with_gelu(run: Run) -> int:
+    """The parameters that the run's pre-trained model would have with GELU. Models are listed in this order."""
+    model = run.pretraining.info["model"]
+    return round(model["parameters"] / model["parameters_ratio_to_gelu"])
+
+
 def seed_key(run: Run) -> SeedKey:
     """Returns the seeds, which the two runs of a pair share."""
     return run.seed, run.info.get("finetune_seed", 0)
 
 
 def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
-    """Groups runs of any kinds into cohorts, in the order of their names, tasks and texts.
+    """Groups runs of any kinds into cohorts, in the order of their models' sizes, names, tasks and texts.
 
     `chosen` names what grids have searched. Of fine-tuning settings, such as lr, only the runs at the best point on the
     selection set (see analysis/grids.py) and their transfer tests are kept. Dotted names are recipe keys, such as
@@ -201,7 +212,7 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
         results.append(replace(cohort, model=model, model_hash=group.pretraining_hash))
     label_of_text = _text_labels({cohort.text for cohort in results if cohort.text is not None})
     results = [replace(cohort, text_label=label_of_text.get(cohort.text or "", "")) for cohort in results]
-    return sorted(results, key=lambda cohort: (cohort.name, cohort.task or "", cohort.text or ""))
+    return sorted(results, key=lambda cohort: (cohort.parameters, cohort.name, cohort.task or "", cohort.text or ""))
 
 
 def _text_labels(texts: Iterable[str]) -> dict[str, str]:
@@ -210,10 +221,11 @@ def _text_labels(texts: Iterable[str]) -> dict[str, str]:
 
 
 def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
-    """Returns the cohorts' variants by label, prefixed with the cohort's title if there are several cohorts."""
+    """Returns the cohorts' variants by label, prefixed with those parts of their titles in which the cohorts differ."""
     variants = {}
     for cohort in groups:
-        prefix = f"{' '.join(cohort.title)}: " if len(groups) > 1 else ""
+        differing = [part for part in cohort.title if any(part not in other.title for other in groups)]
+        prefix = f"{' '.join(differing or cohort.title)}: " if len(groups) > 1 else ""
         for variant in cohort.variants:
             variants[prefix + variant.label] = variant
     return variants

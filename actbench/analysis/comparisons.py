@@ -136,12 +136,6 @@ class Family:
         variants = [comparison.variant for comparison in self.finetuning]
         return any(choice.points > 1 for variant in variants for choice in variant.choices.values())
 
-    @property
-    def tested(self) -> int:
-        """How many differences have a p-value."""
-        differences = [comparison.difference for comparison in self.all if comparison.difference]
-        return sum(difference.p_value is not None for difference in differences)
-
     @cached_property
     def checkpoint_estimates(self) -> dict[Comparison, Comparison]:
         """Repeats each comparison of a fine-tuned checkpoint with one pair per fine-tuning seed, and no p-value.
@@ -223,6 +217,23 @@ def compare_with(family: Family, variants: Sequence[Variant], partner: Variant) 
     comparisons = [Comparison(cohort, variant, partner, _value(cohort, variant)) for variant in others]
     _answer(replace(family, claim_of=lambda comparison: partner), comparisons)
     return comparisons
+
+
+def control_finding(family: Family, suite: Suite, control: Suite) -> Finding | None:
+    """A control against the suite's baseline, tested alone. None without a baseline, or if the control lacks a task."""
+    baseline = suite.find_variant(family.baseline_of(suite))
+    if baseline is None or not set(suite.tasks) <= set(control.tasks):
+        return None
+    observations = []
+    for side, label, name in ((control, control.rows[0].label, control.model), (suite, baseline.label, baseline.label)):
+        cohort = side if len(suite.tasks) > 1 else side.parts[suite.tasks[0]]
+        for each in observations_of(cohort, failures_in(family.cohorts)):
+            if each.variant == label and each.task in ("", *suite.tasks):
+                # A control is meant to differ from its model in how it was trained.
+                observations.append(replace(each, setup=None, variant=name, parameters=None, conditions={}))
+    question = Question(control.model, baseline.label, obstacle=ONE_CHECKPOINT if control.from_checkpoint else None)
+    (finding,) = compare_observations(observations, [question], Policy(margin=family.margin))
+    return finding
 
 
 def _answer(family: Family, comparisons: Sequence[Comparison], tuned: Tuned = ()) -> None:

@@ -47,6 +47,7 @@ class SlotCurve:
     final: Array
     inputs: Array | None = None  # the fraction of inputs in each bin of EDGES; None if the run has no sample of them
     whole_row: bool = False  # depends on the whole hidden vector, which is sampled from the run or else Gaussian
+    channels: tuple[Array, Array] | None = None  # the lowest and highest value of any channel; `final` is their mean
 
     def __post_init__(self) -> None:
         if not (np.isfinite(self.initial).all() and np.isfinite(self.final).all()):
@@ -141,7 +142,17 @@ def _slot_curve(run: Run, slot: Slot, sample: NDArray[np.float32] | None) -> Slo
         after = curve(final, points, rows).double().numpy()
     inputs = None if sample is None else np.histogram(sample, EDGES)[0] / max(1, sample.size)
     learnable = bool(slot["final"]) or not _have_same_buffers(initial, final)
-    return SlotCurve(slot["name"], slot["activation"]["name"], learnable, before, after, inputs, final.whole_row)
+    name, band = slot["activation"]["name"], _range_over_channels(final, points)
+    return SlotCurve(slot["name"], name, learnable, before, after, inputs, final.whole_row, band)
+
+
+@torch.no_grad()
+def _range_over_channels(module: Activation, points: torch.Tensor) -> tuple[Array, Array] | None:
+    if module.whole_row or module.block_width is None or not module.differs_by_channel:
+        return None
+    k, c = module.matched_scale
+    values = c * module.channel_curves(k * points).double().numpy()
+    return (values.min(1), values.max(1)) if np.ptp(values, axis=1).any() else None
 
 
 def rebuild(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:

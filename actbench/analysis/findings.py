@@ -1,15 +1,15 @@
 """`compare`: from observations to findings. Every verdict of every command is made here."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import Any, NamedTuple
 
 from actbench.analysis.estimates import Estimate, holm_corrected, welch
 from actbench.analysis.observations import Metric, Observation, Obstacle, survivors, unfairness
-from actbench.analysis.statistics import Difference, with_second_opinions
-from actbench.analysis.task_means import Results, differences_by_seed, mean_difference, seed_means
+from actbench.analysis.statistics import Difference, t_test, with_second_opinions
+from actbench.analysis.task_means import Results, differences_by_seed, n_unpaired, seed_means
 from actbench.analysis.verdicts import ENOUGH_PAIRS, SIGNIFICANT, Policy, Verdict, decide
 
 
@@ -30,7 +30,8 @@ class Question(NamedTuple):
 class Finding:
     """The answer to a question: the difference with its corrected interval and p, and the verdict.
 
-    `reason` says why there is no verdict, or no interval. `paired_seeds` is empty after Welch's test.
+    `reason` says why there is no verdict, or no interval. `by_seed` has each pair's difference, and is
+    empty after Welch's test.
     """
 
     question: Question
@@ -38,7 +39,7 @@ class Finding:
     difference: Difference
     verdict: Verdict
     reason: str
-    paired_seeds: frozenset[Any]
+    by_seed: Mapping[Any, float]
     n_seeds: tuple[int, int]  # that the test has used, of the variant and of its baseline
 
     @property
@@ -59,7 +60,7 @@ class _Test(NamedTuple):
     metric: Metric
     difference: Difference
     estimate: Estimate
-    paired_seeds: frozenset[Any]
+    by_seed: Mapping[Any, float]
     n_seeds: tuple[int, int]
     obstacle: Obstacle | None
 
@@ -102,11 +103,12 @@ def _test(question: Question, treatment: list[Observation], baseline: list[Obser
         difference = Difference(mean=estimate.mean, p_value=estimate.p_value, pairs=0, dropped=0, caution="")
     else:
         n_seeds = (len(differences), len(differences))
-        difference = with_second_opinions(mean_difference(results, baseline_results, tasks), [*differences.values()])
+        difference = replace(t_test(differences.values()), dropped=n_unpaired(results, baseline_results, tasks))
+        difference = with_second_opinions(difference, [*differences.values()])
         estimate = difference.estimate
         treatment, baseline = ([each for each in side if each.seed in differences] for side in (treatment, baseline))
     obstacle = obstacle or unfairness(treatment, baseline)
-    return _Test(question, metric, difference, estimate, frozenset(differences), n_seeds, obstacle)
+    return _Test(question, metric, difference, estimate, differences, n_seeds, obstacle)
 
 
 def _results(observations: Sequence[Observation]) -> Results:
@@ -147,6 +149,6 @@ def _finding(test: _Test, difference: Difference, policy: Policy) -> Finding:
         difference=difference,
         verdict=verdict,
         reason=reason,
-        paired_seeds=test.paired_seeds,
+        by_seed=test.by_seed,
         n_seeds=test.n_seeds,
     )

@@ -3,10 +3,11 @@
 from collections.abc import Mapping
 
 from actbench.analysis.cohorts import grouped, setup
-from actbench.analysis.comparisons import Comparison, Family, results
+from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.courses import course_of
-from actbench.analysis.estimates import pair_up
-from actbench.analysis.statistics import mean_by_pretraining
+
+# The keys in which short and long runs may differ. A warm-up of so many steps is another fraction of each.
+FOLLOW_THE_LENGTH = ("budget.steps", "budget.tokens", "budget.minutes", "optimizer.lr", "schedule.warmup_fraction")
 
 
 def add_first_looks(family: Family, first_looks: Mapping[str, str]) -> None:
@@ -29,15 +30,14 @@ def _is_fair(comparison: Comparison) -> bool:
 
 
 def _without_length(comparison: Comparison) -> object:
-    """What a first look shares with its model. The best rate depends on the length, so that may differ too."""
+    """What the short runs share with the long ones."""
     sides = comparison.variant.label, comparison.partner.label if comparison.partner else None
-    return sides, setup(comparison.variant.first, ["budget.steps", "budget.tokens", "budget.minutes", "optimizer.lr"])
+    return sides, setup(comparison.variant.first, FOLLOW_THE_LENGTH)
 
 
-def _by_seed(comparison: Comparison) -> dict[int, float]:
-    """The differences of its pairs."""
-    assert comparison.partner is not None
-    return mean_by_pretraining(pair_up(results(comparison.variant), results(comparison.partner)))
+def _by_seed(comparison: Comparison) -> Mapping[int, float]:
+    assert comparison.finding is not None
+    return comparison.finding.by_seed
 
 
 def _steps(comparison: Comparison) -> int:

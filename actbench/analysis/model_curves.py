@@ -64,14 +64,14 @@ def _finetuned_task(run: Run) -> str:
 
 
 def _unique_labels(runs: Sequence[Run], kinds: Sequence[str], *, by_task: bool) -> list[str]:
-    """Labels each run by its kind, task and seeds, or else by its ID, if those do not tell it from another."""
+    """Labels each run by its kind, and by its task and seeds where those differ. If that is not enough, by its ID."""
     seeds_differ = len({seed_key(run) for run in runs}) > 1
     names = []
     for run, kind in zip(runs, kinds, strict=True):
         parts, task = [kind], _finetuned_task(run)
-        if task and not by_task:
+        if not by_task and task and (len(runs) == 1 or len({_finetuned_task(run) for run in runs}) > 1):
             parts.append(task)
-        if seeds_differ or not by_task:
+        if seeds_differ:
             parts.append(f"seeds {run.seed}/{run.info['finetune_seed']}" if task else f"seed {run.seed}")
         names.append(", ".join(parts))
     ids = [run.id.removeprefix(f"{run.info.get('parent', '')}-") for run in runs]

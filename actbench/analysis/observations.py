@@ -1,12 +1,17 @@
 """What the analysis knows of a run, whichever trainer made it, and what keeps two variants from getting a verdict."""
 
+from __future__ import annotations
+
 import math
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
-from typing import Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from actbench.analysis.verdicts import Direction, Withheld
+
+if TYPE_CHECKING:  # it imports scipy, which commands that only list runs do without
+    from actbench.analysis.task_means import Results
 
 SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
 LENGTH_TOLERANCE = 0.002  # of tokens, steps or epochs: 1 % more training can gain as much as a good activation
@@ -54,9 +59,7 @@ class Observation:
     task: str = ""
     budget: Budget = field(default_factory=Budget)
     parameters: int | None = None
-    conditions: Mapping[str, Hashable] = field(
-        default_factory=dict
-    )  # must be equal in all runs; named as in a sentence
+    conditions: Mapping[str, Hashable] = field(default_factory=dict)  # equal in all runs; named as in a sentence
     defect: str = ""  # why its value says nothing about the variant
 
 
@@ -67,9 +70,7 @@ class Obstacle(NamedTuple):
     reason: str
 
 
-def observed(
-    variant: str, results: Mapping[str, Mapping[tuple[int, int], float]], metric: Metric = LOSS, setup: Hashable = None
-) -> list[Observation]:
+def observed(variant: str, results: Results, metric: Metric = LOSS, setup: Hashable = None) -> list[Observation]:
     """The observations of a variant whose runs have all finished, and of which only the values are known."""
     observations = []
     for task, values in results.items():

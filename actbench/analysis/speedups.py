@@ -9,6 +9,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from statistics import fmean, median
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -17,7 +18,7 @@ from numpy.typing import NDArray
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import cohorts_by_result
-from actbench.analysis.from_runs import failures_in, observations_of
+from actbench.analysis.from_runs import Tuned, failures_in, observations_of, tuned_by
 from actbench.analysis.observations import survivors, unfairness
 from actbench.analysis.statistics import Difference, Interval, paired_difference
 from actbench.errors import BadInput, Problem
@@ -96,11 +97,16 @@ class Speedup:
 
 
 def speedups(
-    runs: Sequence[Run], baseline: Baseline, kind: LossKind = "validation", chosen: Sequence[str] = ()
+    runs: Sequence[Run],
+    baseline: Baseline,
+    kind: LossKind = "validation",
+    chosen: Sequence[str] = (),
+    tuning_runs: Sequence[Run] = (),
 ) -> list[Speedup]:
-    """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs. For `chosen`, see `cohorts`.
+    """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs.
 
-    Raises BadInput where no finished pre-training run has the baseline's activation, or nothing to compare with it.
+    `chosen` and `tuning_runs` are those of `comparisons.compare`. Raises BadInput where no finished pre-training run
+    has the baseline's activation, or nothing to compare with it.
     """
     models, _ = cohorts_by_result([run for run in runs if run.measure == "pretrain"], chosen)
     if not models:
@@ -110,20 +116,20 @@ def speedups(
         raise BadInput(Problem(why, where="--baseline"))
     results = []
     for cohort in models:
-        results += cohort_speedups(cohort, baseline_in(cohort, baseline), kind)
+        results += cohort_speedups(cohort, baseline_in(cohort, baseline), kind, tuned_by(tuning_runs))
     if not results:
         hint = "name runs that differ in the activation alone"
         raise BadInput(Problem(f"no runs to compare with {baseline}", hint=hint))
     return results
 
 
-def cohort_speedups(cohort: Cohort, baseline: str, kind: LossKind = "validation") -> list[Speedup]:
+def cohort_speedups(cohort: Cohort, baseline: str, kind: LossKind = "validation", tuned: Tuned = ()) -> list[Speedup]:
     """Returns one cohort's speed-ups; none without the baseline, or for variants that share no seed with it."""
     partner = cohort.find_variant(baseline)
     if partner is None:
         return []
     baseline_curves = {seed: curves_of(run, kind) for (seed, _), run in partner.runs.items()}
-    sides = grouped(observations_of(cohort, failures_in([cohort])), lambda each: each.variant)
+    sides = grouped(observations_of(cohort, failures_in([cohort]), tuned), lambda each: each.variant)
     results = []
     for variant in cohort.variants:
         seeds = [seed for seed, _ in variant.runs if seed in baseline_curves]
@@ -145,6 +151,28 @@ def cohort_speedups(cohort: Cohort, baseline: str, kind: LossKind = "validation"
 def token_speedups(cohort: Cohort, baseline: str) -> dict[Variant, Speedup]:
     """Returns each variant's speed-up in tokens."""
     return {speedup.variant: speedup for speedup in cohort_speedups(cohort, baseline) if speedup.spent == "tokens"}
+
+
+def losses_at_equal_time(cohort: Cohort) -> tuple[float, dict[Variant, float | None]]:
+    """Returns the median training time of the fastest variant, and each variant's mean validation loss at that time.
+
+    A variant's median speed turns the time into tokens, so that a run on a busy machine does not count as a slow one.
+    A loss is interpolated between validations, and is None if a run had none by then.
+    """
+    times = {
+        each: median(summary["tokens"] for summary in each.summaries) / each.tokens_per_second
+        for each in cohort.variants
+    }
+    seconds = min(times.values())
+    losses: dict[Variant, float | None] = {}
+    for variant, own_seconds in times.items():
+        curves = [logged_losses(run.metrics(), "validation", "tokens") for run in variant.runs.values()]
+        tokens = [curve.spent[-1] * seconds / own_seconds if len(curve.spent) else 0 for curve in curves]
+        if all(at and curve.spent[0] <= at for at, curve in zip(tokens, curves, strict=True)):
+            losses[variant] = fmean(float(np.interp(at, *curve)) for at, curve in zip(tokens, curves, strict=True))
+        else:
+            losses[variant] = None
+    return seconds, losses
 
 
 def curves_of(run: Run, kind: LossKind = "validation") -> dict[Resource, Curve]:

@@ -49,8 +49,13 @@ def differences_by_seed(treatment: Results, baseline: Results, tasks: Sequence[s
 
 def mean_difference(treatment: Results, baseline: Results, tasks: Sequence[str]) -> Difference:
     """Tests the `differences_by_seed`, and counts the runs that they drop."""
-    dropped = sum(len(treatment.get(task, {}).keys() ^ baseline.get(task, {}).keys()) for task in tasks)
-    return replace(t_test(differences_by_seed(treatment, baseline, tasks).values()), dropped=dropped)
+    difference = t_test(differences_by_seed(treatment, baseline, tasks).values())
+    return replace(difference, dropped=n_unpaired(treatment, baseline, tasks))
+
+
+def n_unpaired(treatment: Results, baseline: Results, tasks: Sequence[str]) -> int:
+    """The number of runs that have no partner with the same seeds."""
+    return sum(len(treatment.get(task, {}).keys() ^ baseline.get(task, {}).keys()) for task in tasks)
 
 
 def shared_draws(seeds: Iterable[tuple[int, int]]) -> set[int]:

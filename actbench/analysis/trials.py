@@ -11,8 +11,9 @@ from typing import Literal, NamedTuple
 
 from actbench.analysis.estimates import CONFIDENCE, holm, pair_up
 from actbench.analysis.observations import sizes_differ
+from actbench.analysis.scaling import slope_over_sizes
 from actbench.analysis.statistics import MAX_SEEDS, Difference, corrected, half_width, t_test
-from actbench.analysis.verdicts import Policy
+from actbench.analysis.verdicts import SIGNIFICANT, Policy
 
 Standing = Literal[
     "beats",
@@ -262,9 +263,10 @@ class Course(NamedTuple):
     where: Sequence[str] = ()
 
 
-def course(settings: Sequence[Evidence]) -> Course:
+def course(settings: Sequence[Evidence], sizes: Sequence[int] = ()) -> Course:
     """What the other settings do to the difference at GELU's scale in the first one. Each needs a verdict.
 
+    If the settings are models of these `sizes`, the difference changes exactly if its slope over them is significant.
     Every trend must be shown by a test: none is what remains when the runs are too noisy for the others.
     """
     first = settings[0]
@@ -273,7 +275,7 @@ def course(settings: Sequence[Evidence]) -> Course:
         return Course("level")
     if {"better", "worse"} <= _verdicts_anywhere(settings):
         return Course("reverses")
-    changes = _changes(settings)
+    changes = _change_over_sizes(settings, sizes) if sizes else _changes(settings)
     sign = {"better": -1, "worse": +1}.get(first.matched_effect, 0)
     smaller = [setting for setting, change in changes.items() if sign * change < 0]
     if smaller:
@@ -317,6 +319,15 @@ def _verdicts_anywhere(settings: Sequence[Evidence]) -> set[str]:
     return verdicts
 
 
+def _change_over_sizes(settings: Sequence[Evidence], sizes: Sequence[int]) -> dict[str, float]:
+    """The slope, under the name of the largest model, if it is significant."""
+    differences = {}
+    for each, size in zip(settings, sizes, strict=True):
+        differences[size] = {seed: (each.bits_per_byte or 1.0) * value for seed, value in each.matched_by_seed.items()}
+    slope = slope_over_sizes(differences)
+    return {settings[-1].setting: slope.estimate.mean} if slope and slope.verdict in SIGNIFICANT else {}
+
+
 def _changes(settings: Sequence[Evidence]) -> dict[str, float]:
     """By how much each setting changes the first one's difference, where that is significant.
 
@@ -326,10 +337,7 @@ def _changes(settings: Sequence[Evidence]) -> dict[str, float]:
     first, *others = settings
     tests = []
     for other in others:
-        # Rungs may have other tokenizers, so they are compared by the byte, in the first one's units.
-        factor = other.bits_per_byte / first.bits_per_byte if other.bits_per_byte and first.bits_per_byte else 1.0
-        converted = {seed: factor * difference for seed, difference in other.matched_by_seed.items()}
-        tests.append(t_test(pair_up(converted, first.matched_by_seed).values()))
+        tests.append(t_test(pair_up(other.matched_by_seed, first.matched_by_seed).values()))
     changes = {}
     for other, change in zip(others, corrected(tests), strict=True):
         if not change.is_significant or change.mean is None or change.interval is None:

@@ -1,40 +1,56 @@
 """Finds the runs whose learning rates a study has tuned, from the run folders alone."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from actbench.analysis.cohorts import grouped, setup
 from actbench.analysis.labels import activation_label
-from actbench.analysis.rates import vertex_rate
+from actbench.analysis.rates import extrapolated_rate, vertex_rate
+from actbench.config.sizes import apart_from_size
 from actbench.store import Run, identity_hash
+from actbench.store.index import flat
 
 RATE = "optimizer.lr"
 
 
-def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> list[Run] | None:
-    """The runs to compare although their learning rates differ; None if no tuning has made them differ.
+class TunedRuns(NamedTuple):
+    """The runs to compare, the keys in which they may differ, and the tuning runs that chose their learning rates."""
 
-    A model that was tuned keeps each activation's runs at the rate that its grid chose. Another model keeps its runs
-    only if they have one rate, so that runs with different rates are never pooled.
+    runs: list[Run]
+    keys: list[str]
+    tuning_runs: list[Run]
+
+
+def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns:
+    """Selects the runs to compare although their learning rates differ. If no tuning explains that, all are kept.
+
+    A model that was tuned keeps each activation's runs at the learning rate that its grid chose. Another model keeps
+    its runs only if they have one learning rate, so that runs with different ones are never pooled.
     """
-    grids = grouped(tuning_runs, lambda run: (_model(run), activation_label(run.recipe.model)))
-    chosen = {key: _chosen_rates(grid) for key, grid in grids.items()}
+    grids = grouped(tuning_runs, lambda run: (_model(run), _label(run)))
     kept: list[Run] = []
+    used: list[Run] = []
     is_needed = False
     for model, of_model in grouped(runs, lambda run: _model(run.pretraining)).items():
-        if len(_rates(of_model)) <= 1:
-            kept += of_model
-            continue
         tuned = []
-        for label, of_label in grouped(of_model, lambda run: activation_label(run.recipe.model)).items():
-            rate = next((rate for rate in chosen.get((model, label), ()) if rate in _rates(of_label)), None)
+        for label, of_label in grouped(of_model, _label).items():
+            grid = grids.get((model, label), [])
+            candidates = _chosen_rates(grid) or _extrapolated_rates(of_label[0].pretraining, list(grids.values()))
+            rate = next((rate for rate in candidates if rate in _rates(of_label)), None)
             tuned += [run for run in of_label if run.recipe.optimizer.lr == rate]
+            if rate is not None:
+                used += grid
         is_needed |= len(_rates(tuned)) > 1
-        kept += tuned
-    return kept if is_needed else None
+        kept += of_model if len(_rates(of_model)) <= 1 else tuned
+    return TunedRuns(kept, [RATE], used) if is_needed else TunedRuns(list(runs), [], used)
 
 
 def _model(run: Run) -> str:
     return identity_hash(setup(run, [RATE]))
+
+
+def _label(run: Run) -> str:
+    return activation_label(run.recipe.model)
 
 
 def _rates(runs: Sequence[Run]) -> set[float]:
@@ -42,9 +58,26 @@ def _rates(runs: Sequence[Run]) -> set[float]:
 
 
 def _chosen_rates(grid: Sequence[Run]) -> list[float]:
-    """The rate that a study with `interpolate_grid` trains at, and then the best of the grid."""
+    """The learning rate that a study with `interpolate_grid` trains at, and then the best of the grid."""
     losses: dict[float, float | None] = {run.recipe.optimizer.lr: None for run in grid if run.diverged}
     finite = {run.recipe.optimizer.lr: run.summary["validation_loss"] for run in grid if run.manifest}
     if not finite or len(losses | finite) < 2:
         return []
     return [vertex_rate(losses | finite), min(finite, key=finite.__getitem__)]
+
+
+def _extrapolated_rates(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]:
+    """Likewise for `extrapolate_grid`, from the grids of the run's smaller models."""
+
+    def series(each: Run) -> tuple[str, str]:
+        return _label(each), apart_from_size(flat(setup(each)["recipe"]))
+
+    parameters = run.info["model"]["parameters"]
+    chosen = {}
+    for grid in grids:
+        size = grid[0].info["model"]["parameters"]
+        if size < parameters and series(grid[0]) == series(run) and _chosen_rates(grid):
+            chosen[size] = _chosen_rates(grid)
+    if len(chosen) < 2:
+        return []
+    return [extrapolated_rate({size: rates[i] for size, rates in chosen.items()}, parameters) for i in (0, 1)]

@@ -244,7 +244,7 @@ def _contents(corpus: Mapping[str, Any]) -> tuple[object, ...]:
 
 
 def _draw(analysis: Analysis, variants: dict[str, Variant], output: Path) -> list[Path]:
-    from actbench.report.figures.drawing import variant_colours
+    from actbench.report.figures.colours import variant_colours
     from actbench.report.inspection import ANALYSES
 
     files = []

@@ -41,8 +41,8 @@ def compare(
     from actbench.report.figures.results import plot_speedups
     from actbench.report.tables.costs import speedup_table
 
-    named, tuned_keys = with_tuned_rates(runs_to_compare(run, runs))
-    results = speedups(named, baseline or default_baseline(named), curve, tuned_keys)
+    named, tuned_keys, tuning_runs = with_tuned_rates(runs_to_compare(run, runs))
+    results = speedups(named, baseline or default_baseline(named), curve, tuned_keys, tuning_runs)
     plot_speedups(results, output, curve)
     results_table = speedup_table(results, curve, named)
     write_table(results_table, table)

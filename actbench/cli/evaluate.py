@@ -66,7 +66,7 @@ def transfer(
         if counts.get("trained_rows"):
             examples += f" ({counts['trained_rows']:,} in training)"
         for metric, value in test.scores["test"].items():
-            rows.append([test.info["parent"], test.summary["task"], metric, f"{value:.4f}", examples])
+            rows.append([test.info["parent"], test.summary["task"], metric, readable("score", value), examples])
     _print(results, ("run", "task", "metric", "score", "examples"), rows, as_json)
 
 
@@ -241,7 +241,7 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
             subsets = [run.task for run in runs if run.info["data"]["subset"]]
             means.append({"run": model, "tasks": [run.task for run in runs], "mean": mean, "subsets": subsets})
             mark = CONSTANT if any(run.answers_constantly for run in runs) else ""
-            rows.append([model, f"mean of {n_tasks}{mark}", "-", readable("", mean), "-", "-", "-"])
+            rows.append([model, f"mean of {n_tasks}{mark}", "-", readable("score", mean), "-", "-", "-"])
             parts = [f"{run.summary['headline']['metric']} on {marked_task(run)}" for run in runs]
             notes = [f"The mean is of {join(parts)}."]
     if as_json:
@@ -279,5 +279,6 @@ def _zero_shot_rows(evaluation: Run) -> list[list[str]]:
     rows = []
     for metric, value in metrics.items():
         numbers = (value, errors.get(metric), summary["items"], summary["cut_items"])
-        rows.append([evaluation.info["parent"], task, metric, *(readable("", number) for number in numbers)])
+        kind = "score" if metric in summary["scores"] else metric
+        rows.append([evaluation.info["parent"], task, metric, *(readable(kind, number) for number in numbers)])
     return rows

@@ -363,7 +363,7 @@ def _print_scores(
     if over_tasks:
         rows.append([f"mean over {len(tasks)} tasks", "", over_tasks["mean"], over_tasks["sd"], over_tasks["seeds"]])
     heads = ["task", "metric", "mean", "sd", "seeds", *(["points", "chosen"] if choices else [])]
-    print_rows(heads, [[readable("", cell) for cell in [*row, *[None] * (len(heads) - len(row))]] for row in rows])
+    print_rows(heads, [[readable("score", cell) for cell in [*row, *[None] * (len(heads) - len(row))]] for row in rows])
     if over_tasks:
         remarks = dict.fromkeys(over_tasks["subsets"], " (a subset of the published set)")
         remarks |= dict.fromkeys(over_tasks["stand_ins"], " (stand-in)")

@@ -18,8 +18,10 @@ from actbench.report.numbers import plural
 
 if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
+    from actbench.analysis.tuning import TunedRuns
     from actbench.store import Run
 
+WHICH = Problem("which runs?", hint="give names, or --where with an expression, and not both")
 PUBLISHED = "hf:"  # as PREFIX in training/hf/import_model.py, which would import torch
 
 
@@ -209,10 +211,10 @@ def runs_to_compare(references: list[str] | None, folder: Path, where: str | Non
     return compared
 
 
-def with_tuned_rates(runs: list[Run]) -> tuple[list[Run], list[str]]:
-    """The runs to compare, and the recipe keys in which they may differ because a study has tuned them."""
+def with_tuned_rates(runs: list[Run]) -> TunedRuns:
+    """The runs to compare, given the tuning runs that lie beside them."""
     from actbench.analysis.grids import GRID_SEED
-    from actbench.analysis.tuning import RATE, at_tuned_rates
+    from actbench.analysis.tuning import at_tuned_rates
     from actbench.store import Run
     from actbench.store.index import records
 
@@ -221,12 +223,11 @@ def with_tuned_rates(runs: list[Run]) -> tuple[list[Run], list[str]]:
         table, _damaged = records(folder)
         tuning_runs += [Run(record.folder) for record in table if record.value("seed") == GRID_SEED]
     tuned = at_tuned_rates(runs, [run for run in tuning_runs if run.kind == "pretrain"])
-    if tuned is None:
-        return runs, []
-    log.info("each activation is compared at the learning rate that its grid chose")
-    if len(tuned) < len(runs):
-        log.info(f"left out: {len(runs) - len(tuned)} runs at other learning rates (to compare those, name them alone)")
-    return tuned, [RATE]
+    if tuned.keys:
+        log.info("each activation is compared at the learning rate that its grid chose")
+    if n_left_out := len(runs) - len(tuned.runs):
+        log.info(f"left out: {n_left_out} runs at other learning rates (to compare those, name them alone)")
+    return tuned
 
 
 def readable_runs(folder: Path) -> list[Any]:

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 # ASCII fallbacks for characters that actbench prints and legacy encodings lack.
 ASCII_FALLBACKS = dict(zip("−–—─━…×→Δ", "-----.x>d", strict=True)) | {"±": "+-"}
+SCORES = ("score", "scores", "headline", "selection", "standard_errors")  # names of values between 0 and 1
 
 
 def _writable(path: Path | None) -> Path | None:
@@ -111,10 +112,15 @@ def print_rows(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
 
 
 def readable(name: str, value: Any) -> str:
-    """Formats a value for display: bytes in MiB, seconds to a tenth, and counts with separators.
+    """Formats a value for display: scores in percent, bytes in MiB, seconds to a tenth, and counts with separators.
 
     Other numbers get four decimals or three digits. A custom activation is shown without its file's path.
     """
+    if name.partition(".")[0] in SCORES:
+        if isinstance(value, float):
+            return f"{value:.2%}"
+        if isinstance(value, Mapping):
+            return ", ".join(f"{key} {readable(name, inner)}" for key, inner in value.items())
     if isinstance(value, str):
         return value.rpartition(":")[2] if name == "activation" else value
     if name.endswith("_bytes") and isinstance(value, int):

@@ -2,24 +2,34 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from actbench.cli.options import (
     PUBLISHED,
+    WHICH,
+    AllRunsArgument,
+    BaselineOption,
     FigureOption,
     JsonOption,
     LookInOption,
     Models,
-    RunsArgument,
+    OptionalRunsArgument,
+    WhereOption,
     find_runs_of_kind,
+    runs_to_compare,
     shared_options,
+    with_tuned_rates,
 )
-from actbench.cli.output import print_json
+from actbench.cli.output import print_json, terminal_width
 from actbench.errors import BadInput, Problem, did_you_mean, nearest
 from actbench.files import RUNS
 from actbench.messages import log
+from actbench.report.tables.layout import wrapped
+
+if TYPE_CHECKING:
+    from actbench.store import Run
 
 app = typer.Typer(no_args_is_help=True, help="Draw activations and finished runs.")
 
@@ -170,17 +180,82 @@ def _refuse_options_of_runs(models: Models, form: Form, by: By | None) -> None:
 
 @app.command()
 def curves(
-    run: RunsArgument, output: FigureOption = Path("curves.svg"), runs: LookInOption = RUNS, as_json: JsonOption = False
+    run: OptionalRunsArgument = None,
+    output: FigureOption = Path("curves.svg"),
+    runs: LookInOption = RUNS,
+    as_json: JsonOption = False,
+    *,
+    where: WhereOption = None,
+    x: Annotated[
+        Literal["tokens", "time", "flops"] | None,
+        typer.Option("--x", help="The x axis. By default, one panel has tokens and another has time."),
+    ] = None,
 ) -> None:
-    """Training and validation loss against tokens and against seconds.
+    """Training and validation loss against tokens, time or FLOPs. Seeds are averaged.
 
-    Example: actbench plot curves bert-nano-local-gelu-s0 bert-nano-local-raf-s0 -o curves.svg
+    Example: actbench plot curves bert-nano-local-gelu-s0 bert-nano-local-raf-s0 --x time -o curves.pdf
     """
+    from actbench.analysis.speedups import Resource
     from actbench.evaluation.kinds import check_pretraining
     from actbench.report.figures.results import plot_curves
 
-    plot_curves(find_runs_of_kind(run, runs, check_pretraining), output)
+    if bool(run) == (where is not None):
+        raise BadInput(WHICH)
+    named = find_runs_of_kind(run, runs, check_pretraining) if run else _pretraining_runs(None, runs, where)
+    tuned = with_tuned_rates(named)
+    if run and len(tuned.runs) < len(named):  # the user has named the others too
+        tuned = tuned._replace(runs=named, keys=[])
+    against: list[Resource] = ["tokens", "seconds"] if x is None else ["seconds" if x == "time" else x]
+    plot_curves(tuned.runs, output, against, tuned.keys)
     _report_output(output, as_json, {})
+
+
+@app.command()
+def scaling(
+    run: AllRunsArgument = None,
+    where: WhereOption = None,
+    baseline: BaselineOption = None,
+    output: FigureOption = Path("scaling.svg"),
+    runs: LookInOption = RUNS,
+    as_json: JsonOption = False,
+) -> None:
+    """Each activation's difference in loss against the number of parameters, and its slope per doubling.
+
+    The runs must have one set-up at several sizes. The budget, the batch and the learning rate may follow the size.
+
+    Example: actbench plot scaling --where 'seed>=0' --baseline swiglu -o scaling.pdf
+    """
+    from actbench.analysis.baselines import default_baseline
+    from actbench.analysis.comparisons import compare
+    from actbench.analysis.scaling import size_trends
+    from actbench.report.scaling import plot_scaling, scaling_table, trend_sentences
+
+    if run and where is not None:
+        raise BadInput(WHICH)
+    compared, keys, tuning_runs = with_tuned_rates(_pretraining_runs(run, runs, where))
+    family = compare(compared, baseline or default_baseline(compared), keys, tuning_runs=tuning_runs)
+    if baseline and family.all and not any(comparison.is_baseline for comparison in family.all):
+        raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline"))
+    trends = size_trends(family.all)
+    if not trends:
+        message = "these runs compare no two activations in one set-up at several sizes"
+        raise BadInput(
+            Problem(message, hint="train them with actbench try --sizes 3, or give a study an axis of sizes")
+        )
+    plot_scaling(trends, output)
+    sentences = trend_sentences(trends)
+    _report_output(output, as_json, {"scaling": scaling_table(trends).to_json()["rows"], "sentences": sentences})
+    if not as_json:
+        print("\n".join(line for sentence in sentences for line in wrapped(sentence, terminal_width())))
+
+
+def _pretraining_runs(references: list[str] | None, folder: Path, where: str | None) -> "list[Run]":
+    """The pre-training runs among the named or matching ones, without tuning runs. Raises BadInput if there is none."""
+    pretrained = [run for run in runs_to_compare(references, folder, where) if run.measure == "pretrain"]
+    if not pretrained:
+        place = f"--where {where}" if where else ""
+        raise BadInput(Problem(f"no pre-training run in {folder}/ matches", place, hint="actbench runs list shows all"))
+    return pretrained
 
 
 def _report_output(output: Path, as_json: bool, more: dict[str, object]) -> None:

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from actbench.cli.options import (
+    WHICH,
     JsonOption,
     LookInOption,
     OptionalRunsArgument,
@@ -19,7 +20,7 @@ from actbench.cli.options import (
     readable_runs,
 )
 from actbench.cli.output import print_facts, print_json, print_rows, readable
-from actbench.cli.runs_compared import WHICH, compare, test
+from actbench.cli.runs_compared import compare, test
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS
 from actbench.messages import CONSTANT, ON_CONSTANT, log
@@ -215,7 +216,16 @@ def export(
     assert output is not None
     if parents:
         chosen = archive.with_parents(chosen)
-    facts = archive.export(chosen, output, weights=not no_weights, checkpoints=with_checkpoints, keep_paths=keep_paths)
+    studies: dict[str, Path | bytes] = {}
+    if any(any(each.folder.parent.glob(f"*/{archive.STUDY_RECORD}")) for each in chosen[:1]):
+        from actbench.study.export import studies_of
+
+        studies, in_part = studies_of(chosen)
+        for name in in_part:
+            log.info(f"note: these are only some runs of {name}; for its tables, use: actbench study export {name}")
+    facts = archive.export(
+        chosen, output, weights=not no_weights, checkpoints=with_checkpoints, keep_paths=keep_paths, studies=studies
+    )
     hint = "" if parents else " (--with-parents includes it)"
     for orphan in facts["orphans"]:
         log.info(f"note: {orphan} was made from a run that is not in the archive{hint}")
@@ -258,17 +268,25 @@ def import_(
         log.info(f"{name} is here already{lacking}")
     for name, left_out in facts["left_out"].items():
         log.info(f"{name} came without {', '.join(left_out)}")
-    for name in facts["with_code"]:
-        log.info(f"{name} contains Python code: read its activation-*, then allow it with: actbench runs trust {name}")
+    studies = [name for name, is_imported in facts["studies"].items() if is_imported]
     if as_json:
         print_json(facts)
     elif facts["imported"]:
-        print("\n".join(facts["imported"]))
+        print("\n".join(facts["imported"]), flush=True)
+    for name in (studies or facts["with_code"]) if facts["with_code"] else ():
+        log.info(f"{name} contains Python code: read its activation-*, then allow it with: actbench runs trust {name}")
+    for name in facts["studies"]:
+        if name in studies:
+            log.info(f"for the study's tables: actbench study report {name}")
+        else:
+            log.info(f"{runs / name} stays as it is; for the archive's study, import into another folder with --runs")
 
 
 @app.command()
 def trust(
-    run: Annotated[list[str], typer.Argument(help="Imported runs: folders, names, or name prefixes.")],
+    run: Annotated[
+        list[str], typer.Argument(help="Imported runs: folders, names, or name prefixes. Or an imported study.")
+    ],
     updated_code: Annotated[
         bool, typer.Option("--updated-code", help="Also accept that a package's activation has changed since the run.")
     ] = False,
@@ -280,9 +298,17 @@ def trust(
     Example: actbench runs trust bert-nano-local-softcube-s0
     """
     from actbench.activations.custom.loading import UNTRUSTED_MARKER
+    from actbench.files import read_json
+    from actbench.store.archive import STUDY_RECORD
     from actbench.store.installed_code import accept_installed_code
 
-    trusted = find_runs(run, runs)
+    studies = [folder for name in run for folder in (runs / name, Path(name)) if (folder / STUDY_RECORD).is_file()]
+    trusted = find_runs([name for name in run if runs / name not in studies and Path(name) not in studies], runs)
+    for folder in dict.fromkeys(studies):
+        record = read_json(folder / STUDY_RECORD)
+        for name in (folder.name, *record["runs"], *record["tuning_runs"], *record["shorter"].values()):
+            (folder.parent / Path(name).name / UNTRUSTED_MARKER).unlink(missing_ok=True)
+        log.info(f"{folder.name}: its code and that of its runs may run")
     for imported in trusted:
         (imported.folder / UNTRUSTED_MARKER).unlink(missing_ok=True)
         if updated_code:

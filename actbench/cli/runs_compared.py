@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from actbench.cli.options import (
+    WHICH,
     AllRunsArgument,
     BaselineOption,
     JsonOption,
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from actbench.analysis.two_runs import NumberPair
 
 MAX_STEPS = 10  # maximum number of validation losses printed when comparing two runs
-WHICH = Problem("which runs?", hint="give names, or --where with an expression, and not both")
 
 
 def compare(
@@ -121,9 +121,13 @@ def test(
     from actbench.report.tables.differences import result_tables
     from actbench.report.tables.verdicts import verdict_rows
 
-    chosen, tuned_keys = with_tuned_rates(runs_to_compare(run, runs, where))
+    chosen, tuned_keys, tuning_runs = with_tuned_rates(runs_to_compare(run, runs, where))
     family = compare_with_baseline(
-        chosen, baseline or default_baseline(chosen), settings + tuned_keys, margin=margin or MARGIN
+        chosen,
+        baseline or default_baseline(chosen),
+        settings + tuned_keys,
+        margin=margin or MARGIN,
+        tuning_runs=tuning_runs,
     )
     if not family.all:
         message = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
@@ -140,8 +144,8 @@ def test(
     tables, sentences = [*result_tables(family, difference, power), verdict_rows(family)], findings(family)
     tables = [table for table in tables if table.rows]
     if as_json:
-        facts = {"baseline": str(family.baseline), "comparisons": family.tested}
-        print_json({**facts, "tables": [table.to_json() for table in tables], "verdicts": sentences})
+        as_data = [table.to_json() for table in tables]
+        print_json({"baseline": str(family.baseline), "tables": as_data, "verdicts": sentences})
         return
     print("\n".join(table.to_text(terminal_width()) for table in tables))
     for model, lines in sentences.items():

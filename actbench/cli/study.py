@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, replace
+from functools import cached_property
 from itertools import chain
 from pathlib import Path
 from time import sleep
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
@@ -25,14 +27,15 @@ from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS, user_path
 from actbench.messages import each_warning_once, log
-from actbench.report.numbers import duration, plural
-from actbench.report.tables.layout import aligned
+from actbench.report.numbers import count, duration, plural
+from actbench.report.tables.layout import aligned, bullets, wrapped
 
 if TYPE_CHECKING:
     from rich.text import Text
 
     from actbench.study import Changes, Graph, Outcome
     from actbench.study.estimate import StudyCost
+    from actbench.study.location import Location
     from actbench.study.status import Progress
 
 app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
@@ -43,6 +46,7 @@ STYLES = {"finished": "green", "running": "cyan", "failed": "red", "interrupted"
 URGENCY = {"running": 0, "failed": 1, "interrupted": 2}  # such models are listed first, in case not all rows fit
 ENDED = ("finished", "failed", "waiting")  # once nothing else is pending, a waiting follow-up has a failed parent
 REFRESH_S = 2.0
+SUMMED: tuple[Literal["runs", "finished", "tokens", "disk_bytes"], ...] = ("runs", "finished", "tokens", "disk_bytes")
 
 OnlyOption = Annotated[
     list[str] | None,
@@ -57,7 +61,10 @@ SeedsOption = Annotated[
 class StudyOptions:
     """A study file, its overrides, and the locations of its runs and data."""
 
-    file: Annotated[Path, typer.Argument(help="A study file, or one that comes with actbench, as in findings.")]
+    file: Annotated[
+        Path,
+        typer.Argument(help="A study file; a study that comes with actbench, as in findings; or one among the runs."),
+    ]
     runs: RunsOption = RUNS
     as_json: JsonOption = False
     keys: Annotated[
@@ -95,14 +102,34 @@ class StudyOptions:
         data = {name: str(user_path(folder)) for name, _, folder in pairs}
         return Changes(tuple(self.keys or ()), data, tuple(self.add or ()))
 
-    def open(self, only: list[str] | None = None, seeds: int | None = None, *, as_last_run: bool = False) -> Graph:
-        """Plans the study's runs, or a part of them. Raises BadInput for a study that cannot be planned."""
-        from actbench.study.graph import open_study
-        from actbench.study.reading.remembered import with_remembered
-        from actbench.study.selection import select
+    @cached_property
+    def location(self) -> Location:
+        """The study's file and folder. Raises BadInput if there is no such study."""
+        from actbench.study.location import locate
 
-        changes = with_remembered(self.changes(), self.file, self.runs) if as_last_run else self.changes()
-        return select(open_study(self.file, self.runs, changes=changes), only or (), seeds)
+        return locate(self.file, self.runs)
+
+    def all_changes(self, *, may_repeat_set: bool = True) -> Changes:
+        """The given options, and those that the study last ran with."""
+        from actbench.study.reading.remembered import with_remembered
+
+        file, last_folder = self.location.file, self.location.working_folder
+        return with_remembered(self.changes(), file, self.runs, last_folder, may_repeat_set=may_repeat_set)
+
+    def open(self) -> Graph:
+        """Plans the study's runs. Raises BadInput for a study that cannot be planned."""
+        from actbench.study.graph import open_study
+
+        return open_study(self.location.file, self.runs, changes=self.all_changes())
+
+    def where_it_ran(self) -> StudyOptions:
+        """Changes into the working directory of the study's last run, to which its paths are relative."""
+        folder = self.location.working_folder
+        if folder is None or folder == Path.cwd() or self.data or self.add or self.keys:
+            return self
+        moved = replace(self, file=self.location.file.resolve(), runs=self.runs.resolve())
+        os.chdir(folder)
+        return moved
 
 
 @app.command()
@@ -132,7 +159,8 @@ def run(
     from actbench.study.selection import select
 
     options = launcher_options(launcher_set, jobs)
-    loaded = load_study(study.file, study.changes())
+    changes = study.all_changes(may_repeat_set=retry)
+    loaded = load_study(study.location.file, changes)
     if jobs == 0:
         options["jobs"] = str(default_jobs([job.recipe for job in loaded.jobs]))
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
@@ -141,13 +169,14 @@ def run(
             opened.prepare([job.recipe for job in loaded.jobs])
         graph = plan_graph(loaded, study.runs)
         select(graph, only or ())  # a refused command must not replace the options of the last run
-        remember(study.changes(), study.file, graph.folder)
+        remember(changes, study.location.file, graph.folder)
         outcome = run_study(
             graph,
             opened,
             retry=retry,
             only=only or (),
             seeds=seeds,
+            on_progress=lambda ended: log.info(ended.to_text(terminal_width(sys.stderr))),
             on_verdicts=lambda table: log.info(f"\n{table.to_text(terminal_width(sys.stderr))}"),
         )
     if study.as_json:
@@ -175,13 +204,20 @@ def _print_outcome(outcome: Outcome) -> None:
 @app.command()
 @shared_options
 def report(study: StudyOptions) -> None:
-    """Write a report of the finished runs, with the --set, --data and --add that the study last ran with.
+    """Write the report of the runs that the study has made. That needs neither its data nor its activations' code.
 
     Example: actbench study report findings
     """
-    from actbench.study import report_study
+    from actbench.study import Changes, report_study
+    from actbench.study.run import report_recorded
 
-    path, finished = report_study(study.open(as_last_run=True))
+    if study.location.record is None or study.changes() != Changes():
+        path, finished = report_study(study.open())
+    elif study.location.is_edited:
+        study = study.where_it_ran()
+        path, finished = report_recorded(study.location, study.all_changes())
+    else:
+        path, finished = report_recorded(study.location, Changes())
     if path is None:
         message = "its tuning runs are unfinished or were removed" if finished else "none of its runs is finished"
         raise BadInput(Problem(message, where=str(study.file), hint="start them with: actbench study run"))
@@ -189,6 +225,39 @@ def report(study: StudyOptions) -> None:
         print_json({"report": str(path), "finished": finished})
     else:
         log.info(f"{plural(finished, 'finished run')}; report: {path}")
+
+
+@app.command()
+def export(
+    study: Annotated[Path, typer.Argument(help="A study that has run: its file or its name.")],
+    output: Annotated[Path, typer.Option("--output", "-o", help="The archive to write, FILE.tar.")],
+    no_weights: Annotated[bool, typer.Option("--no-weights", help="Leave the models' weights out.")] = False,
+    keep_paths: Annotated[bool, typer.Option("--keep-paths", help="Keep your folders in the runs' records.")] = False,
+    runs: RunsOption = RUNS,
+    as_json: JsonOption = False,
+) -> None:
+    """Write one archive for a reviewer: the study, its recipes, claims and runs, and its activations' code.
+
+    After actbench runs import, actbench study report gives the same tables without the data or the code.
+
+    Example: actbench study export findings -o paper.tar
+    """
+    from actbench.study.export import export_study
+    from actbench.study.location import locate
+
+    location = locate(study, runs)
+    if location.record is None:
+        hint = "actbench study run or study report records its runs"
+        raise BadInput(Problem(f"has no record in {location.folder}", str(study), hint=hint))
+    if location.is_edited:
+        hint = "actbench study report or study run brings its report up to date"
+        raise BadInput(Problem("was edited after its last report", str(study), hint=hint))
+    facts = export_study(location.folder, output, weights=not no_weights, keep_paths=keep_paths)
+    if as_json:
+        print_json({"archive": str(output), "study": location.folder.name, **facts})
+    else:
+        size = f"{facts['bytes'] / 2**20:,.1f} MiB"
+        log.info(f"{output}: {location.folder.name} with {plural(len(facts['runs']), 'run')}, {size}")
 
 
 @app.command()
@@ -200,22 +269,32 @@ def plan(
     only: OnlyOption = None,
     seeds: SeedsOption = None,
 ) -> None:
-    """Show a study's runs, and how many tokens, hours and bytes they will take on this machine. Trains nothing.
+    """Show how many runs, tokens, hours and bytes a study takes on this machine. Trains and downloads nothing.
 
     Example: actbench study plan findings --jobs 2
     """
-    from actbench.study.estimate import estimate
+    from actbench.study import load_study, plan_graph
+    from actbench.study.estimate import estimate, needs_hub
     from actbench.study.pairing import warn_of_few_seeds
     from actbench.study.run import check_memory
+    from actbench.study.selection import select
 
-    graph = study.open(only, seeds)
-    total = estimate(graph, jobs)
+    loaded = load_study(study.location.file, study.all_changes())
+    on_hub = [job for job in loaded.jobs if needs_hub(job.recipe)]
+    if on_hub and (only or seeds):
+        hint = "plan the whole study, or prepare its corpus first with: actbench data prepare"
+        raise BadInput(
+            Problem("needs the corpus, which is not downloaded yet", "--only" if only else "--seeds", hint=hint)
+        )
+    at_hand = replace(loaded, jobs=[job for job in loaded.jobs if job not in on_hub])
+    graph = select(plan_graph(at_hand, study.runs, downloads_tasks=False), only or (), seeds)
+    total = estimate(graph, jobs, on_hub)
     if study.as_json:
         print_json(total)
     else:
         _print_estimate(total)
-    sys.stdout.flush()  # so that the warning comes last, below a table of many screens
-    if seeds is None:
+    sys.stdout.flush()  # so that the warning comes last
+    if seeds is None and not on_hub:
         warn_of_few_seeds(graph)
     try:
         check_memory(graph)
@@ -224,28 +303,30 @@ def plan(
 
 
 def _print_estimate(total: StudyCost) -> None:
-    rows = []
-    for part in total["parts"]:
-        unfinished = part["runs"] > part["finished"]
-        rows.append(
-            [
-                f"{part['title']} {part['label']}".rstrip(),
-                part["state"],
-                f"{part['finished']}/{part['runs']}",
-                f"{part['tokens']:,}" if part["tokens"] else "-",
-                f"{part['seconds'] / 60:,.1f}" if unfinished and part["seconds"] is not None else "-",
-                readable("disk_bytes", part["disk_bytes"]) if unfinished else "-",
-                part["basis"],
-            ]
+    """Prints a row for each model's tuning, its pre-training, and each of its downstream jobs."""
+    from actbench.analysis.cohorts import grouped
+
+    rows, notes = [], []
+    for (model, job), parts in grouped(total["parts"], lambda part: (part["model"], part["job"])).items():
+        runs, finished, tokens, disk = (sum(part[key] for part in parts) for key in SUMMED)
+        seconds = [part["seconds"] for part in parts if part["seconds"] is not None]
+        minutes = f"{sum(seconds) / 60:,.1f}" if len(seconds) == len(parts) else "?"
+        epochs = max(part["epochs"] or 0 for part in parts)
+        to_do = (
+            [count(tokens) if tokens else "-", minutes, readable("disk_bytes", disk)] if runs > finished else ["-"] * 3
         )
-    print_rows(["run", "state", "runs", "tokens", "min", "disk", "time"], rows)
-    time = _training_time(total["hours"])
-    print(
-        f"\n{plural(total['runs'], 'run')}, {total['finished']} of them finished. To do: {total['tokens']:,} tokens, "
-        f"{time}, {readable('disk_bytes', total['disk_bytes'])} of disk."
-    )
-    for sentence in total["basis"]:
-        print(f"- {sentence}")
+        rows.append([model, job, f"{finished}/{runs}", f"{epochs:.3g}" if epochs else "-", *to_do])
+        if epochs > 1:
+            notes.append(f"The corpus of {model} repeats: a run trains for {epochs:.3g} epochs.")
+    print_rows(["model", "job", "done", "epochs", "tokens", "min", "disk"], rows)
+    to_do = [
+        f"{total['tokens']:,} tokens",
+        _training_time(total["hours"]),
+        f"{readable('disk_bytes', total['disk_bytes'])} of disk",
+    ]
+    summary = f"{plural(total['runs'], 'run')}, {total['finished']} of them finished. To do: {', '.join(to_do)}."
+    width = terminal_width()
+    print("\n".join(["", *wrapped(summary, width), *bullets([*dict.fromkeys(notes), *total["basis"]], width)]))
 
 
 def _training_time(hours: float | None) -> str:
@@ -271,11 +352,12 @@ def status(
 
     Example: actbench study status findings --watch
     """
+    from actbench.study.selection import select
     from actbench.study.status import status as read_status
 
     if watch and study.as_json:
         raise BadInput("--watch cannot be combined with --json")
-    graph = study.open(only, as_last_run=True)
+    graph = select(study.where_it_ran().open(), only or ())
     lines = _watch(graph) if watch else read_status(graph)
     if study.as_json:
         counts = Counter(line.state for line in lines)

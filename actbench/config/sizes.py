@@ -23,6 +23,8 @@ FOLLOW_THE_SIZE = (
     "checkpoint",
     "hardware",
 )
+# What may explain a trend as well as the size does, by its name in a sentence.
+BESIDE_THE_SIZE = {"batch.length": "context length", "corpus.source": "corpus", "optimizer.kind": "optimiser"}
 
 
 def apart_from_size(settings: Iterable[tuple[str, object]]) -> str:

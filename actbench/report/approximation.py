@@ -10,7 +10,8 @@ import numpy as np
 from actbench.analysis.approximation import EXACT, TARGETS, Fit, mean_slope, piecewise_bound, slopes
 from actbench.analysis.cohorts import grouped
 from actbench.config.placement import short_name
-from actbench.report.figures.drawing import MUTED, Line, LinePanel, colours, line_figure, save
+from actbench.report.figures.colours import MUTED, colours
+from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
 from actbench.report.tables.table import Table, estimate, number, text
 
 NAMES = (text("target"), text("activation", show=short_name))

@@ -37,7 +37,7 @@ from actbench.report.numbers import (
 )
 from actbench.report.quantities import WORDINGS, control_result, measured
 from actbench.report.sentences import sentence
-from actbench.report.short_runs import Training, course_note, is_short, tokens_per_parameter, training_of
+from actbench.report.short_runs import Training, course_note, tokens_per_parameter, training_of
 from actbench.report.tables.scores import marked_task
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
@@ -129,13 +129,11 @@ def claim_text(
     verdict, results = judge(claim, family, means)
     claimed = evidence(claim, family)
     is_judged = verdict != "cannot be judged"
-    in_short_runs = is_judged and any(is_short(comparison.variant.first) for comparison in claimed)
     data = {
         **claim.model_dump(mode="json"),
         "measure": claim.quantity,
         "direction": claim.expected_direction,
         "verdict": verdict,
-        "short_runs": in_short_runs,
         "findings": [_facts(result) for result in results],
     }
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)

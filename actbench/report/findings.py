@@ -153,11 +153,11 @@ def _pretrained(runs: Sequence[Run]) -> list[str]:
         size += f" ({value_range(active)} per token in mixtures of experts)"
     activations = {short_name(run.activation) for run in runs}
     tokens = value_range([run.summary["tokens"] for run in runs])
-    texts = sorted({_corpus(run.recipe.corpus) for run in runs})
+    texts = sorted({corpus_in_words(run.recipe.corpus) for run in runs})
     return [
         f"{plural(len(runs), 'finished pre-training run')} with {plural(len(activations), 'activation')}: "
         f"models of {size}, trained on {tokens} tokens.",
-        f"The text is {join(texts)}.",
+        f"The models were trained on {join(texts)}.",
     ]
 
 
@@ -171,16 +171,17 @@ def _imported(run: Run) -> str:
     return f"{sentence} Its activation was swapped for {short_name(run.activation)}; its logits changed by {moved}."
 
 
-def _corpus(corpus: Corpus) -> str:
+def corpus_in_words(corpus: Corpus) -> str:
+    """As in "the data set wikitext"."""
     if corpus.source == "builtin":
         return "the built-in corpus, English prose from the documentation of Python and its libraries"
     if corpus.source == "hub":
         return f"the data set {corpus.dataset}"
     if corpus.source == "recall":
-        return f"generated for associative recall, with {corpus.pairs} pairs in each example"
+        return f"data generated for associative recall, with {corpus.pairs} pairs in each example"
     if corpus.source == "mixture":
         total = sum(part.weight for part in corpus.parts)
-        parts = [f"{100 * part.weight / total:.3g} % {_corpus(part)}" for part in corpus.parts]
+        parts = [f"{100 * part.weight / total:.3g} % {corpus_in_words(part)}" for part in corpus.parts]
         return f"a mixture: {join(parts)}"
     assert corpus.source == "files", "a checkpoint is not pre-trained here"
-    return f"the files {join(corpus.files)}"
+    return f"the corpus in {join(corpus.files)}"

@@ -16,7 +16,8 @@ from actbench.analysis.grids import GRID_SEED
 from actbench.config.placement import LAYER, short_name
 from actbench.errors import BadInput, Problem, plain
 from actbench.report.figures.activations import panel_title
-from actbench.report.figures.drawing import MUTED, PALETTE, Line, LinePanel, line_figure, save
+from actbench.report.figures.colours import MUTED, PALETTE
+from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
 from actbench.report.numbers import join, plural
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run

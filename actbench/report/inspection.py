@@ -14,7 +14,8 @@ from actbench.analysis.cohorts import Variant, cohorts, grouped, named_variants
 from actbench.analysis.model_curves import REFERENCES, ModelCurves, chosen_slots, distance, shape, whole_row_notes
 from actbench.config.placement import LAYER
 from actbench.report.figures.activations import initial_label, panel_title
-from actbench.report.figures.drawing import HeatMap, Line, LinePanel, colours, heat_figure, line_figure, mean_line, save
+from actbench.report.figures.colours import colours
+from actbench.report.figures.drawing import HeatMap, Line, LinePanel, heat_figure, line_figure, mean_line, save
 from actbench.report.numbers import fixed, join, mean_and_sd, mean_sd
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import FINDINGS, Run

@@ -77,6 +77,19 @@ class Rounded(str):
         return self  # or a column's `str` would make plain text of it
 
 
+class Bold(str):
+    """A cell that is the best of its column."""
+
+    def __str__(self) -> str:
+        return self
+
+
+def digits_of_width(width: float) -> int:
+    """The decimals that show an interval's width with two significant digits, or with one if that is 3 or more."""
+    exponent = math.floor(math.log10(width))
+    return min(MAX_DIGITS, max(0, -exponent + (width < 3 * 10**exponent)))
+
+
 def with_equal_digits(column: Sequence[str]) -> list[str]:
     """The cells, with one number of decimals for all numbers of one kind: the most that any needs, within reason."""
     digits: dict[int, int] = {}  # by the usual number, which tells losses from scores

@@ -16,11 +16,12 @@ from markupsafe import Markup
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.baselines import Baseline
 from actbench.analysis.claims import Claim, PlannedMean, Statement, preregistered_at
-from actbench.analysis.cohorts import ANALYSIS, seed_key
+from actbench.analysis.cohorts import ANALYSIS, seed_key, size_with_gelu
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison, compare
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.first_looks import add_first_looks
 from actbench.analysis.labels import label
+from actbench.analysis.scaling import size_trends
 from actbench.analysis.verdicts import MARGIN
 from actbench.errors import BadInput, plain
 from actbench.report.added import claims_on_added, namesake_notes
@@ -28,10 +29,15 @@ from actbench.report.caveats import caveats
 from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_changes
 from actbench.report.evidence import evidence_table
 from actbench.report.findings import describe_runs, findings
-from actbench.report.numbers import plural
+from actbench.report.methods import methods
+from actbench.report.numbers import Bold, plural
+from actbench.report.provenance import PROVENANCE
+from actbench.report.scaling import trend_sentences
 from actbench.report.sections import Contents, Picture, Section
 from actbench.report.short_runs import length_notes, model_notes
+from actbench.report.spelling import Verbatim
 from actbench.report.tables.by_task import suite_tables
+from actbench.report.tables.grids import edge_notes
 from actbench.report.tables.scores import unigram_notes
 from actbench.report.tables.table import Table, markdown
 from actbench.report.tables.verdicts import verdicts_table
@@ -90,6 +96,8 @@ class Report:
     findings_not_drawn: dict[str, list[str]]  # the page has these, and `learned` in the place of the others
     learned: Picture | None
     overview: Picture | None
+    scaling: Picture | None
+    slopes: list[str]
     unigram_notes: list[str]
     about: list[str]  # paragraphs
     description: list[str]
@@ -99,7 +107,7 @@ class Report:
     @property
     def items(self) -> list[Table | Picture]:
         """All its tables and figures."""
-        items: list[Table | Picture] = [picture for picture in (self.overview, self.learned) if picture]
+        items: list[Table | Picture] = [picture for picture in (self.scaling, self.overview, self.learned) if picture]
         for section in self.sections:
             items += section.items
         return [*items, *self.by_task, *self.beside_evidence]
@@ -115,7 +123,7 @@ def write_report(
     tried: Sequence[Sequence[Run]] = (),
     shorter: ShorterRuns | None = None,
 ) -> Table:
-    """Writes report.html, report.md, figures/ (SVG, PDF), tables/ (CSV, LaTeX) and tables.json into `folder`.
+    """Writes report.html, report.md, figures/, tables/, tables.json, methods.md and methods.tex into `folder`.
 
     `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose tuning
     runs are `tried`. `fitted` are fits of smooth functions. `shorter` runs of the baseline tell what a difference is
@@ -141,6 +149,7 @@ def write_report(
     stated = [claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims]
     # After --add, the report is about the added function, of which we have no tests.
     evidence = evidence_table(family) if text.beside_evidence and not of_added else None
+    trends, paragraph = size_trends(family.all), methods(family, tried)
     report = Report(
         title=text.title,
         note=note,
@@ -152,6 +161,8 @@ def write_report(
         findings_not_drawn=findings(family, _on_first_screen(contents, text) if learned else ()),
         learned=learned,
         overview=contents.overview(),
+        scaling=contents.scaling(trends),
+        slopes=trend_sentences(trends),
         unigram_notes=unigram_notes(family.cohorts),
         about=_paragraphs(text.about),
         description=describe_runs(finished),
@@ -160,17 +171,18 @@ def write_report(
             *late_changes(text.statements),
             *caveats(with_results, baseline, chosen, tuning_runs),
         ],
-        sections=contents.sections(runs, fitted, tried, worth),
+        sections=contents.sections(runs, fitted, tried, worth, trends),
     )
     (folder / "tables").mkdir(parents=True, exist_ok=True)
     write_text(folder / "report.html", _html(report, folder, contents.colour_of))
     write_text(folder / "report.md", _markdown(report))
     tables = [item for item in report.items if isinstance(item, Table)]
-    last = {"league": 1, "worth": 2, "further": 4, "evidence": 5}  # scripts find the others in tables.json by position
-    tables.sort(key=lambda table: 3 if table in report.by_task else last.get(table.name.partition("-")[0], 0))
+    if paragraph is not None:
+        write_text(folder / "methods.md", paragraph.to_markdown())
+        write_text(folder / "methods.tex", paragraph.to_latex())
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
-    written = [*figures, *_write_tables(tables, folder, [*model_notes(family.cohorts), note]), *for_papers]
+    written = [*figures, *_write_tables(tables, folder, [*model_notes(family.cohorts), Verbatim(note)]), *for_papers]
     for file in _files_of_last_report(folder) - set(written):
         (folder / file).unlink(missing_ok=True)
     claims = [claim.data for claim in stated]
@@ -190,7 +202,8 @@ def write_report(
     if of_added:
         data["added"] = [claim.data for claim in of_added]
     write_json(folder / "tables.json", data)
-    return verdicts_table(family, report.claims, text.not_begun, worth, note=note, evidence=evidence)
+    last_notes = [*filter(None, [note]), *edge_notes(tried, [key for key in chosen if "." in key]), *report.slopes]
+    return verdicts_table(family, report.claims, text.not_begun, worth, last_notes=last_notes, evidence=evidence)
 
 
 def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:
@@ -220,13 +233,15 @@ def _not_started(n_runs: int, family: Family) -> list[str]:
 
 
 def _write_tables(tables: Sequence[Table], folder: Path, context: Sequence[str]) -> list[str]:
-    """Writes each table as LaTeX and as CSV, and returns the files' names within the folder.
+    """Writes each table as CSV and, unless it only lists runs, as LaTeX. Returns the files' names.
 
     In a paper, a table stands without the report around it. So its LaTeX also has the notes in `context`.
     """
     contents = {}
     for table in tables:
-        contents[f"tables/{table.name}.tex"] = replace(table, notes=(*table.notes, *filter(None, context))).to_latex()
+        if table.name not in PROVENANCE:
+            notes = (*table.notes, *filter(None, context))
+            contents[f"tables/{table.name}.tex"] = replace(table, notes=notes).to_latex()
         contents[f"tables/{table.name}.csv"] = table.to_csv()
     for file, content in contents.items():
         write_text(folder / file, content)
@@ -268,6 +283,7 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
         json=lambda data: Markup(json.dumps(data, separators=(",", ":")).replace("<", r"\u003c")),
         plural=plural,
     )
+    environment.tests["bold"] = lambda cell: isinstance(cell, Bold)
     scripts = [asset(name) for name in SCRIPTS]
     digests = [base64.b64encode(hashlib.sha256(script.encode()).digest()).decode() for script in scripts]
     page = environment.get_template("page.html.jinja").render(
@@ -291,7 +307,8 @@ def _markdown(report: Report) -> str:
     main += [f"**{markdown(note)}**" for note in (report.note, *report.lengths) if note]
     main += map(_item, report.by_task)
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
-    main += [_item(picture) for picture in (report.overview, report.learned) if picture]
+    main += map(markdown, report.slopes)
+    main += [_item(picture) for picture in (report.scaling, report.overview, report.learned) if picture]
     if report.unigram_notes:
         main.append(_bullets(report.unigram_notes))
     appendix += ["## What these numbers are, and are not", *map(markdown, report.about)]
@@ -325,6 +342,7 @@ def _item(item: Table | Picture) -> str:
     return f"**{title}**\n\n![{title}]({item.file})\n\n{markdown(item.caption)}"
 
 
-def _order(run: Run) -> tuple[bool, str, str, str, tuple[int, int], str]:
+def _order(run: Run) -> tuple[bool, tuple[int, str], str, str, tuple[int, int], str]:
     """Sort key: pre-training first, then by model, task, activation and seeds."""
-    return run.kind != "pretrain", run.info["recipe"]["name"], run.task or "", label(run), seed_key(run), run.id
+    model = size_with_gelu(run), run.info["recipe"]["name"]
+    return run.kind != "pretrain", model, run.task or "", label(run), seed_key(run), run.id

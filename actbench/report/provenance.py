@@ -18,6 +18,7 @@ MAX_CHARACTERS = 40  # longer recipe values are truncated
 MAX_DIFFERENCES = 8  # with more, only their number is shown
 HASH_DIGITS = 12  # hex digits of a sha256 that are shown; the CSV has all
 Part = Literal["data", "hardware", "environment"]  # of run.json, each with a table
+PROVENANCE = ("runs", "hashes", *get_args(Part))  # the names of these tables
 HASHED_FILES = ("model.safetensors", "metrics.jsonl", "activations.json")
 
 

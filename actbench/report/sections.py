@@ -13,14 +13,16 @@ from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.exchange import Worth
 from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
+from actbench.analysis.scaling import SizeTrend
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config.placement import has_custom_block
 from actbench.errors import BadInput
 from actbench.report.approximation import approximation_tables, plot_approximation
 from actbench.report.evidence import CAPTION as EVIDENCE_CAPTION
 from actbench.report.evidence import our_evidence
-from actbench.report.figures.activations import plot_by_layer, plot_by_model, plot_shapes
-from actbench.report.figures.drawing import also_as_pdf, variant_colours
+from actbench.report.figures.activations import plot_by_layer, plot_shapes
+from actbench.report.figures.colours import variant_colours
+from actbench.report.figures.drawing import also_as_pdf
 from actbench.report.figures.evidence import plot_evidence
 from actbench.report.figures.results import (
     loss_chart,
@@ -29,14 +31,19 @@ from actbench.report.figures.results import (
     plot_differences_over_training,
     plot_profiles,
 )
+from actbench.report.figures.tuning import CAPTION as TUNING_CAPTION
+from actbench.report.figures.tuning import plot_tuning, varies_rate
 from actbench.report.findings import ONE_CHECKPOINT
 from actbench.report.inspection import ANALYSES, BAND, analysis_table
 from actbench.report.provenance import provenance_tables
+from actbench.report.scaling import CAPTION as SCALING_CAPTION
+from actbench.report.scaling import plot_scaling, scaling_table
 from actbench.report.spelling import slug
 from actbench.report.tables.costs import cost_table, speedups_of_report
 from actbench.report.tables.differences import further_differences, stated_differences, tables_by_kind
 from actbench.report.tables.grids import recipe_grid_table
 from actbench.report.tables.league import league_table
+from actbench.report.tables.main import main_table
 from actbench.report.tables.setup import setup_tables
 from actbench.report.tables.table import Table
 from actbench.report.tables.worth import worth_table
@@ -89,21 +96,28 @@ class Contents:
         title = f"Difference from {self.family.baseline}"
         return self._differences("overview", title, self.headline) if self.headline else None
 
+    def scaling(self, trends: Sequence[SizeTrend]) -> Picture | None:
+        """The differences against the size of the model, if one set-up was trained at several sizes."""
+        if not trends:
+            return None
+        return self._draw("scaling", "Difference by model size", SCALING_CAPTION, partial(plot_scaling, trends))
+
     def evidence(self) -> Picture:
         """The study's differences among all of our own tests."""
         plot = partial(plot_evidence, our_evidence(), self.family.pretraining)
         return self._draw("evidence", "Your runs among all our tests", EVIDENCE_CAPTION, plot)
 
     def learned(self) -> Picture | None:
-        """What the first few learnable functions became in pre-training. RAF, whose shape is freest, comes first."""
+        """What the first few learnable functions became in pre-training. The user's own come first, and then RAF."""
         runs: list[tuple[str, Run]] = []
+        n_models = len({comparison.cohort for comparison in self.family.pretraining})
         for comparison in self.family.pretraining:
             run = comparison.variant.first
             if coefficients_learn(run) and not has_custom_block(run.recipe.model) and not comparison.is_first_look:
-                runs.append((f"{comparison.variant.label} in {comparison.cohort.name}", run))
+                runs.append((comparison.variant.label + (f" in {comparison.cohort.name}" if n_models > 1 else ""), run))
         if not runs:
             return None
-        runs.sort(key=lambda titled: titled[1].activation != "raf")
+        runs.sort(key=lambda titled: (not titled[1].info.get("code"), titled[1].activation != "raf"))
         plot = partial(_plot_titled, runs[:MAX_LEARNED])
         return self._draw("learned", "Learned activations", LEARNED_CAPTION, plot)
 
@@ -113,19 +127,27 @@ class Contents:
         fitted: StoredFits | None,
         grids: Sequence[Sequence[Run]],
         worth: Mapping[Comparison, Worth],
+        trends: Sequence[SizeTrend],
     ) -> list[Section]:
         """The sections that have something to show. `grids` are the tuning runs of each grid over recipe keys."""
         family = self.family
         models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain"]
         recipe_keys = [key for key in self.chosen if "." in key]  # fine-tuning settings have no dot
         (_, loss_tables), *other_kinds = tables_by_kind(family)
-        loss_tables += [stated_differences(family), recipe_grid_table(grids, recipe_keys, models)]
+        loss_tables += [
+            stated_differences(family),
+            scaling_table(trends),
+            recipe_grid_table(grids, recipe_keys, models),
+        ]
         tasks_and_texts: list[Table | Picture] = []
         for comparisons, tables in other_kinds:
             tasks_and_texts += self._results(comparisons, tables)
         # A checkpoint's activations learn only in fine-tuning.
         checkpoints = [cohort for cohort in family.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint]
         losses: list[Picture] = []
+        if varies_rate(grids, recipe_keys):
+            plot = partial(plot_tuning, grids, recipe_keys, self.colour_of)
+            losses.append(self._draw("tuning", "Loss by learning rate", TUNING_CAPTION, plot))
         for cohort in models:
             if any(run.summary["steps"] > 1 for run in cohort.runs):  # an untrained control has no curve
                 losses += [self._losses(cohort), *self._differences_over_training(cohort)]
@@ -135,7 +157,7 @@ class Contents:
         sections = [
             Section("league", "League", [league_table(family, recipe_keys)]),
             Section("worth", "Worth in tokens", [worth_table(worth, str(family.baseline))]),
-            Section("loss", "Losses", [*losses, *loss_tables]),
+            Section("loss", "Losses", [main_table(family, recipe_keys), *losses, *map(_collapsed, loss_tables)]),
             Section("tasks", "Tasks and texts", tasks_and_texts),
             Section("measures", "Further measures", [further_differences(family)]),
             Section("activations", "Learned activations", activations),
@@ -167,7 +189,8 @@ class Contents:
         return self._draw(name, title, " ".join(sorted(captions)), plot, detail)
 
     def _losses(self, cohort: Cohort) -> Picture:
-        picture = self._draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", "", partial(plot_curves, cohort.runs))
+        plot = partial(plot_curves, cohort.runs, chosen=self.chosen, colour_of=self.colour_of)
+        picture = self._draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", "", plot)
         if picture.problem:
             return picture
         chart = loss_chart(cohort, self.colour_of)
@@ -216,22 +239,17 @@ class Contents:
             yield self._draw(f"{slug(model)}-{name}", title, " ".join([caption, *partners]), plot, detail=True)
 
     def _activations(self, cohort: Cohort) -> Iterator[Picture]:
-        """The learned activations of a model, by its runs of the lowest seed: all in one figure, then each by layer."""
+        """The learned activations of a model, by its runs of the lowest seed: a figure for each, by layer."""
         runs = {variant.label: variant.first for variant in cohort.variants if coefficients_learn(variant.first)}
-        if not runs:
-            return
         model = " ".join(cohort.title)
-        name, title = f"{slug(model)}-activations", f"{model}: learned activations"
-        yield self._draw(
-            name, title, LEARNED_CAPTION, lambda path: plot_by_model(curves_of_runs([*runs.values()]), path)
-        )
         for label, run in runs.items():
             caption = (
                 f"Run {run.id}, seed {run.seed}. Solid: after training; dotted: before; beneath: a histogram of "
                 "the layer's inputs. The curve may be clipped where inputs are rare."
             )
             plot = partial(_plot_by_layer, run)
-            yield self._draw(f"{name}-{slug(label)}", f"{model}: {label} by layer", caption, plot, detail=True)
+            name = f"{slug(model)}-activations-{slug(label)}"
+            yield self._draw(name, f"{model}: {label} by layer", caption, plot, detail=len(runs) > MAX_LEARNED)
 
     def _analyses(self, runs: Sequence[Run]) -> Iterator[Table | Picture]:
         """A table of means over layers for each analysis and text, and figures of each model."""
@@ -266,6 +284,10 @@ class Contents:
         caption = "Largest error against parameter count of one-hidden-layer networks: median and range over seeds."
         plot = partial(plot_approximation, fitted.fits)
         yield from (slopes, errors, self._draw("approximation", "How fast functions are approximated", caption, plot))
+
+
+def _collapsed(table: Table) -> Table:
+    return replace(table, detail=True)
 
 
 def _has_differences(comparisons: Sequence[Comparison]) -> bool:

@@ -48,7 +48,7 @@ def _amount(finding: Finding) -> str:
         return f"{amount} ({finding.reason})"
     low, high = map(show, difference.interval)
     n, m = finding.n_seeds
-    test = plural(n, "paired seed") if finding.paired_seeds else f"Welch's test, {n} seeds against {m}"
+    test = plural(n, "paired seed") if finding.by_seed else f"Welch's test, {n} seeds against {m}"
     return f"{amount} (95% CI {low} to {high}; {test})"
 
 

@@ -39,7 +39,7 @@ def tokens_per_parameter(run: Run) -> float | None:
 
 
 def is_short(run: Run) -> bool:
-    """Whether a new model saw fewer than SHORT tokens a parameter. Scripts read it; no verdict depends on it."""
+    """Whether a new model saw fewer than SHORT tokens a parameter. No verdict depends on that."""
     length = tokens_per_parameter(run)
     if length is None or run.pretraining.info["recipe"].get("start"):
         return False

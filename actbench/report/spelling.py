@@ -41,8 +41,14 @@ MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255
 WORD = re.compile(r"(?<![\w=.:/\\-])\w+(?![\w=/\\-]|[.:]\w)")
 
 
+class Verbatim(str):
+    """A user's own words, which are not respelled."""
+
+
 def spelled(text: str) -> str:
     """Returns the text with each built-in activation spelled as in its paper: "RAF (init=relu) minus GELU"."""
+    if isinstance(text, Verbatim):
+        return text
     return WORD.sub(lambda word: SPELLINGS.get(word[0], word[0]), text)
 
 

@@ -1,8 +1,8 @@
-"""Exports finished runs to a single archive, and imports them from one.
+"""Exports runs, and the studies that made them, to a single archive, and imports them from one.
 
 An archive is a plain tar. SHA256SUMS comes first and lists every other file, so that `sha256sum -c SHA256SUMS` checks
-it without actbench; the runs' folders follow. The same runs give identical bytes. Archives are untrusted: no run is
-imported until the whole archive has been verified.
+it without actbench; the folders of runs and studies follow. The same runs give identical bytes. Archives are
+untrusted: no run is imported until the whole archive has been verified.
 """
 
 import contextlib
@@ -16,12 +16,13 @@ import secrets
 import shutil
 import tarfile
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TypedDict
 
 from actbench.activations.custom.loading import UNTRUSTED_MARKER
 from actbench.errors import BadInput, Problem, RunFailed, first_line
+from actbench.files import read_json
 from actbench.store.atomic import flush, replacing, sha256
 from actbench.store.index import READ_ERRORS, read_row
 from actbench.store.private_paths import names_home, public_records
@@ -33,6 +34,7 @@ SUMS = "SHA256SUMS"
 MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
 TAR_MAGIC = slice(257, 262)  # the bytes of a tar file that say "ustar"
 WEIGHTS = "model.safetensors"
+STUDY_RECORD = "study.json"  # marks a study's folder, and lists its `runs`
 DECOMPRESSION_ERRORS = (gzip.BadGzipFile, zlib.error, lzma.LZMAError)
 NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
 
@@ -54,23 +56,32 @@ class Imported(TypedDict):
     already_here: dict[str, list[str]]  # the other runs, each with the archive's files that it lacks
     left_out: dict[str, list[str]]  # the recorded files that a new run came without
     with_code: list[str]  # new runs with Python code, which is not executed until the user allows it
+    studies: dict[str, bool]  # the archive's, each with whether it was imported; another of its name is not replaced
 
 
 def export(
-    runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoints: bool = False, keep_paths: bool = False
+    runs: Iterable[Run],
+    output: Path,
+    *,
+    weights: bool = True,
+    checkpoints: bool = False,
+    keep_paths: bool = False,
+    studies: Mapping[str, Path | bytes] | None = None,
+    here: Path | None = None,
 ) -> Exported:
     """Writes finished runs to one archive atomically, after verifying every file against its manifest.
 
     With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Without
-    `keep_paths` it names none of the user's folders. Raises BadInput for an unfinished run, RunFailed for one whose
-    files do not match its manifest.
+    `keep_paths` it names none of the user's folders, and paths are relative to `here` or the working directory.
+    With the files of `studies`, failed runs are exported too, because they rule out verdicts. Raises BadInput for an
+    unfinished run, RunFailed for one whose files do not match its manifest.
     """
     if output.suffix != ".tar":
         raise BadInput(Problem("the name must end in .tar", str(output)))
     if not output.parent.is_dir():
         raise BadInput(Problem("no such folder", str(output)))
     runs = sorted({run.id: run for run in runs}.values(), key=lambda run: run.id)
-    unfinished = [run for run in runs if run.manifest is None]
+    unfinished = [run for run in runs if run.manifest is None and not (studies and run.status == "failed")]
     if unfinished:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})") for run in unfinished)
     files: dict[str, Path | bytes] = {}
@@ -81,8 +92,10 @@ def export(
             without = sorted({*without, WEIGHTS})
         files |= _files(run, without, checkpoints)
         if not keep_paths:
-            files |= {f"{run.id}/{name}": content for name, content in public_records(run).items()}
+            files |= {f"{run.id}/{name}": content for name, content in public_records(run, here or Path.cwd()).items()}
         left_out += [f"{run.id}/{name}" for name in without]
+    files |= studies or {}
+    files |= {f"{name.partition('/')[0]}/{UNTRUSTED_MARKER}": b"" for name in studies or () if name.endswith(".py")}
     for name, content in files.items():
         if not keep_paths and names_home(content):
             hint = "--keep-paths exports it, and the paths in the run's record too"
@@ -122,9 +135,14 @@ def _add(archive: tarfile.TarFile, name: str, content: Path | bytes) -> None:
 
 def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | bytes]:
     """A run's files by their name in the archive: recorded files, the manifest, and figures added later."""
-    names = {*run.file_hashes, "manifest.json"}  # a recorded file may be a link to another disk
+    names = {
+        *run.file_hashes,
+        "manifest.json" if run.manifest else "failure.json",
+    }  # a recorded file may be a link to another disk
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
     names |= {name for name in files_in(run.folder, excluded) if not (run.folder / name).is_symlink()}
+    if run.manifest is None and (run.folder / "metrics.jsonl").is_file():
+        names.add("metrics.jsonl")
     names -= set(without)
     damaged = set(run.damaged_files()) & names
     if damaged:
@@ -163,9 +181,11 @@ def import_archive(archive: Path, root: Path) -> Imported:
     try:
         with lock_of(folder):  # marks the folder as in use
             sums = _unpack(archive, folder)
-            names = sorted({name.partition("/")[0] for name in sums})
+            folders = sorted({name.partition("/")[0] for name in sums})
+            names = [name for name in folders if f"{name}/{STUDY_RECORD}" not in sums]
+            studies = {name: _may_replace(root / name, folder / name, archive) for name in folders if name not in names}
             for name in names:
-                _check_run(Run(folder / name), sums, archive)
+                _check_run(Run(folder / name), sums, archive, may_have_failed=bool(studies))
             new = [name for name in names if not _exists(root / name, folder / name, archive)]
             left_out = {name: Run(folder / name).left_out for name in new if Run(folder / name).left_out}
             with_code = [name for name in new if any((folder / name).rglob("*.py"))]
@@ -173,6 +193,10 @@ def import_archive(archive: Path, root: Path) -> Imported:
                 (folder / name / UNTRUSTED_MARKER).touch()
             for name in new:
                 (folder / name).rename(root / name)
+            for name in filter(studies.get, studies):
+                if any((folder / name).rglob("*.py")):
+                    (folder / name / UNTRUSTED_MARKER).touch()
+                shutil.copytree(folder / name, root / name, dirs_exist_ok=True)
             flush(root)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
@@ -184,7 +208,19 @@ def import_archive(archive: Path, root: Path) -> Imported:
         run_id, _, name = path.partition("/")
         if run_id in lacking and name not in (UNTRUSTED_MARKER, LEFT_OUT) and not (root / path).exists():
             lacking[run_id].append(name)
-    return {"imported": new, "already_here": lacking, "left_out": left_out, "with_code": with_code}
+    return {"imported": new, "already_here": lacking, "left_out": left_out, "with_code": with_code, "studies": studies}
+
+
+def _may_replace(existing: Path, unpacked: Path, archive: Path) -> bool:
+    """Whether the study is new here, or an earlier import of it. A study that has run in this folder is the user's."""
+    try:
+        incoming = set(read_json(unpacked / STUDY_RECORD)["runs"])
+    except (BadInput, KeyError, TypeError):
+        raise _bad(archive, f"{unpacked.name} is not a study's folder") from None
+    with contextlib.suppress(BadInput, KeyError, TypeError):
+        record = read_json(existing / STUDY_RECORD)
+        return record["working_folder"] is None and incoming >= set(record["runs"])
+    return not existing.exists() and not existing.is_symlink()
 
 
 def _unpack(archive: Path, folder: Path) -> dict[str, str]:
@@ -243,10 +279,12 @@ def _read_sums(tar: tarfile.TarFile, member: tarfile.TarInfo, archive: Path) -> 
     return sums
 
 
-def _check_run(run: Run, sums: dict[str, str], archive: Path) -> None:
+def _check_run(run: Run, sums: dict[str, str], archive: Path, *, may_have_failed: bool) -> None:
     """Raises BadInput unless the folder is a finished run whose files are those its manifest records."""
     try:
         read_row(run)
+        if may_have_failed and run.status == "failed" and run.failure:
+            return
         if run.manifest is None:
             raise BadInput("not finished")
         formats = {run.manifest["format"], run.info["format"]}
@@ -276,7 +314,7 @@ def _exists(existing: Path, unpacked: Path, archive: Path) -> bool:
 def _fingerprint(run: Run) -> object:
     """What a finished run shares with its exports, whose records may have other paths."""
     if run.manifest is None:
-        return None
+        return run.failure and (run.info["created"], run.failure)
     hashes = {name: digest for name, digest in run.file_hashes.items() if name not in RECORDS}
     return run.manifest.get("finished"), hashes, run.manifest["summary"].get("headline")
 

@@ -8,12 +8,15 @@ import hashlib
 import json
 import mmap
 import re
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import yaml
 
 from actbench.store.run import Run, data_sha256
+from actbench.store.schema import RunInfo, Summary
 from actbench.store.writer import RECORDS
 
 USERS_TEXT = ("labels", "classes")  # keys whose values may look like paths
@@ -21,35 +24,51 @@ OUTSIDE = re.compile(r"(hf:)?((?:/|~/|\.\./).+)", re.DOTALL)  # a path that does
 BETWEEN_PATHS = re.compile(r", (?=/|~/|\.\./)")
 
 
-def public_records(run: Run) -> dict[str, bytes]:
-    """The contents of those of a finished run's files that change: its records, and the manifest with their hashes."""
-    assert run.manifest is not None
+@dataclass(frozen=True)
+class PublicRun(Run):
+    """A run as an export from the working directory `here` has it."""
+
+    here: Path | None
+
+    @cached_property
+    def info(self) -> RunInfo:
+        return cast(RunInfo, without_folders(Run(self.folder).info, self.here))
+
+    @cached_property
+    def summary(self) -> Summary:
+        return cast(Summary, without_folders(Run(self.folder).summary, self.here))
+
+
+def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
+    """The contents of those of a run's files that change: its records, and any manifest with their hashes."""
     changed = {}
     for name in RECORDS:
-        if name not in run.file_hashes:
+        if name not in run.file_hashes and (run.manifest or not (run.folder / name).is_file()):
             continue
         is_yaml = name.endswith(".yaml")
         text = run.file(name).read_text(encoding="utf-8")
         data = yaml.safe_load(text) if is_yaml else json.loads(text)
-        public = without_folders(data)
+        public = without_folders(data, here)
         if public != data:
             changed[name] = _as_yaml(public) if is_yaml else _as_json(public)
+    if run.manifest is None:
+        return changed
     hashes = {name: hashlib.sha256(content).hexdigest() for name, content in changed.items()}
-    summary = without_folders(run.manifest["summary"])
+    summary = without_folders(run.manifest["summary"], here)
     manifest = {**run.manifest, "summary": summary, "files": run.file_hashes | hashes}
     if manifest != run.manifest:
         changed["manifest.json"] = _as_json({**manifest, "sha256": data_sha256(manifest)})
     return changed
 
 
-def without_folders(data: Any) -> Any:
-    """JSON data in which every path is relative to the working directory, or else only the name of its file."""
+def without_folders(data: Any, here: Path | None) -> Any:
+    """JSON data in which every path is relative to the working directory `here`, or else only the name of its file."""
     if isinstance(data, dict):
-        return {key: value if key in USERS_TEXT else without_folders(value) for key, value in data.items()}
+        return {key: value if key in USERS_TEXT else without_folders(value, here) for key, value in data.items()}
     if isinstance(data, list):
-        return [without_folders(value) for value in data]
+        return [without_folders(value, here) for value in data]
     if isinstance(data, str):
-        return ", ".join(map(_shortened, BETWEEN_PATHS.split(data)))
+        return ", ".join(_shortened(part, here) for part in BETWEEN_PATHS.split(data))
     return data
 
 
@@ -64,14 +83,14 @@ def names_home(content: Path | bytes) -> bool:
         return mapped.find(home) >= 0
 
 
-def _shortened(text: str) -> str:
+def _shortened(text: str, here: Path | None) -> str:
     match = OUTSIDE.fullmatch(text)
     if match is None:
         return text
     prefix, path = match[1] or "", Path(match[2]).expanduser()
-    here, home = Path.cwd(), Path.home()
-    is_in_project = not home.is_relative_to(here)  # from the home folder, or above it, any path is private
-    if is_in_project and path.is_relative_to(here) and ".." not in path.parts:
+    home = Path.home()
+    # From the home folder, or above it, any path is private.
+    if here is not None and not home.is_relative_to(here) and path.is_relative_to(here) and ".." not in path.parts:
         return f"{prefix}{path.relative_to(here)}"
     return prefix + ("~" if path == home else path.name)
 

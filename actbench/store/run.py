@@ -14,7 +14,7 @@ import json
 import os
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
@@ -205,7 +205,7 @@ class Run:
     def pretraining(self) -> Run:
         """The pre-training run at the root of this run's lineage, or else the earliest readable ancestor."""
         try:
-            parent = Run(self.folder.parent / self.info.get("parent", self.id))
+            parent = replace(self, folder=self.folder.parent / self.info.get("parent", self.id))
             # A run's ID begins with its parent's. Requiring a shorter one rules out a circle.
             if len(parent.id) < len(self.id) and parent.info:
                 return parent.pretraining

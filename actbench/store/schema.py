@@ -338,6 +338,8 @@ class Slot(TypedDict):
     width: NotRequired[int]
     initial: Coefficients
     final: Coefficients
+    formula: NotRequired[str]  # of a user's activation, so that a report need not run its code
+    lr_multiplier: NotRequired[Number]  # likewise
 
 
 class Activations(TypedDict):

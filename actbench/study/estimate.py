@@ -1,30 +1,42 @@
 """Estimates the tokens, hours and disk space that a study still needs, from the timings of finished runs."""
 
-from collections.abc import Mapping, Sequence
+import math
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from statistics import fmean, median
 from typing import NamedTuple, TypedDict
 
+from actbench.config import Recipe
+from actbench.config.corpus import HubCorpus
 from actbench.config.placement import short_name
+from actbench.data.hub import was_opened
+from actbench.data.tokens.packing import needs_download
 from actbench.store import Run, environment
 from actbench.store.index import records
 from actbench.store.schema import Environment
 from actbench.study.follow_ups import ExpectedRun, FollowUp, expected_runs
 from actbench.study.graph import Graph
+from actbench.study.labels import follow_up_titles
 from actbench.study.node import Node
+from actbench.study.reading.jobs import Job
 from actbench.study.retraining import retraining_notes
 from actbench.study.status import Progress, status_by_node
 from actbench.training.hf.import_model import ImportPlan
+from actbench.training.identity import name_prefix
+from actbench.training.plan import Plan
+from actbench.training.runtime.footprint import parameters as count_parameters
 
 BYTES_PER_PARAMETER = 16  # the weights, and the checkpoint's weights and two moments, in fp32
 BYTES_PER_WEIGHT = 4
 SMALL_RUN_BYTES = 400_000  # a fine-tuning's or an evaluation's files
 SAME_SIZE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
+ON_HUB = "not downloaded"
 # The sources of a time estimate, from most to least reliable.
 BASES = {
     "measured": "as long as finished runs of a model of this size and activation took on this machine.",
     "measured with another activation": "as long as finished runs of a model of this size took on this machine.",
     "unknown": "no comparable run has finished on this machine. Finish a short one, and plan again.",
+    ON_HUB: "the corpus is on the hub, so its epochs are not known yet. study run downloads it.",
 }
 
 
@@ -53,6 +65,9 @@ class Part(TypedDict):
 
     title: str
     label: str
+    model: str
+    job: str  # "tuning", "pre-training", or the title of a follow-up
+    epochs: float | None  # of pre-training, if the corpus is at hand
     state: str
     runs: int
     finished: int
@@ -76,15 +91,19 @@ class StudyCost(TypedDict):
     parts: list[Part]
 
 
-def estimate(graph: Graph, jobs: int = 1) -> StudyCost:
-    """Estimates what the study still needs with `jobs` runs at a time. Trains nothing."""
+def estimate(graph: Graph, jobs: int = 1, on_hub: Sequence[Job] = ()) -> StudyCost:
+    """Estimates what the study still needs with `jobs` runs at a time. `on_hub` are its runs that the graph lacks."""
     timings = _timings(graph.runs)
     groups = status_by_node(graph)
-    parts = []
+    parts: list[Part] = []
     for node, (first, *lines) in zip(graph.nodes, groups, strict=False):
-        parts.append(_pretraining(node, first, timings))
+        job = "tuning" if node.run.id in graph.tuning_ids else "pre-training"
+        parts.append({**_pretraining(node, first, timings), "model": node.model, "job": job, "epochs": _epochs(node)})
         for follow_up, line in zip(node.follow_ups, lines, strict=True):
-            parts.append(_follow_up(node, follow_up, line, timings))
+            parts.append({**_follow_up(node, follow_up, line, timings), "model": node.model})
+    parts += _without_corpus(on_hub)
+    sizes = {node.model: node.parameters for node in graph.nodes}
+    parts.sort(key=lambda part: sizes.get(part["model"], math.inf))
     used = {part["basis"] for part in parts}
     basis = [f"{name}: {meaning}" for name, meaning in BASES.items() if name in used]
     basis += retraining_notes(graph)
@@ -107,6 +126,61 @@ def estimate(graph: Graph, jobs: int = 1) -> StudyCost:
     }
 
 
+def needs_hub(recipe: Recipe) -> bool:
+    """Whether planning the recipe's run would download its corpus."""
+    if recipe.corpus.source == "mixture":
+        return any(isinstance(part, HubCorpus) and not was_opened(part) for part in recipe.corpus.parts)
+    return needs_download(recipe)
+
+
+def _without_corpus(jobs: Sequence[Job]) -> Iterator[Part]:
+    """Yields what follows from the recipes alone. A run's name depends on its tokens, so none counts as finished."""
+    titles = follow_up_titles(follow_up for job in jobs for follow_up in job.follow_ups)
+    tuning = {}
+    for job in jobs:
+        for point in (job.recipe, *job.points) if job.points else ():
+            tuning[point.model_dump_json(exclude={"seed"})] = point
+    for name, recipe in [
+        *(("tuning", each) for each in tuning.values()),
+        *(("pre-training", each.recipe) for each in jobs),
+    ]:
+        part = _part(Progress(name_prefix(recipe), "to do", 0, recipe.total_steps), runs=1, finished=0)
+        tokens, disk = (
+            (recipe.total_steps or 0) * recipe.tokens_per_step,
+            BYTES_PER_PARAMETER * count_parameters(recipe),
+        )
+        yield {
+            **part,
+            "model": recipe.name,
+            "job": name,
+            "tokens": tokens,
+            "disk_bytes": disk,
+            "seconds": None,
+            "basis": ON_HUB,
+        }
+    for job in jobs:
+        for follow_up in job.follow_ups:
+            n_runs = len(expected_runs(follow_up, job.recipe))
+            part = _part(Progress(titles[follow_up], "waiting", 0, n_runs), runs=n_runs, finished=0)
+            yield {
+                **part,
+                "model": job.recipe.name,
+                "disk_bytes": n_runs * SMALL_RUN_BYTES,
+                "seconds": None,
+                "basis": ON_HUB,
+            }
+
+
+def _epochs(node: Node) -> float | None:
+    """How often a run reads its corpus or, of a mixture, the part that it reads most often."""
+    if not isinstance(node.plan, Plan):
+        return None
+    facts = node.plan.facts()
+    if mixture := facts.get("mixture"):
+        return max(part["epochs"] for part in mixture.values())
+    return facts["tokens"] / facts["training_tokens_available"] if facts["tokens"] else None
+
+
 def _hours(parts: Sequence[Part], jobs: int) -> float | None:
     """Jobs share the cores, so more of them save time only on budgets in minutes."""
     seconds = [part["seconds"] for part in parts if part["seconds"] is not None]
@@ -121,6 +195,9 @@ def _part(line: Progress, runs: int, finished: int) -> Part:
     return {
         "title": line.title,
         "label": line.label,
+        "model": "",
+        "job": line.title.strip(),
+        "epochs": None,
         "state": line.state,
         "runs": runs,
         "finished": finished,

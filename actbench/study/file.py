@@ -3,7 +3,7 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import reduce
 from pathlib import Path
 from typing import Any, TypeVar
@@ -31,6 +31,7 @@ from actbench.study.reading.changes import (
 )
 from actbench.study.reading.claimed import Problems
 from actbench.study.reading.jobs import Draft, Job
+from actbench.study.reading.snapshot import Snapshot, file_hash, snapshot_of, with_code_beside
 from actbench.study.schema import Experiment, Study, keys_of
 from actbench.training.hf.import_model import PREFIX, checkpoint_source
 from actbench.training.hf.pretrained import open_checkpoint
@@ -49,6 +50,8 @@ class LoadedStudy:
     jobs: list[Job]
     warnings: tuple[str, ...] = ()
     added: Mapping[str, str] = field(default_factory=dict)  # what --add was given, by the label of its runs
+    file: Path | None = None
+    snapshot: Snapshot | None = None
 
 
 def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
@@ -56,6 +59,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     changes = changes or Changes()
     source = _read_study(path)
     path = find_file(path)
+    source = replace(source, data=with_code_beside(source.data, path))
     recipe_changes = apply_changes(changes, source)
     study = validate(source, Study)
     _check_joint_axes(study, source)
@@ -63,16 +67,19 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     problems: list[Problem] = []
     jobs: list[list[Job]] = []  # by experiment
     written: list[Written] = []
+    bases: list[Source] = []
     ignored: list[IgnoredKey] = []
     warnings = [*_dropped_experiments(path), *_skipped_tasks(study)]
     for i, experiment in enumerate(study.experiments):
         jobs.append([])
         key = f"experiments.{i}"
         try:
-            base = merge(_base_recipe(experiment, source, key, path), recipe_changes)
+            base = _base_recipe(experiment, source, key, path)
+            base = merge(replace(base, data=with_code_beside(base.data, path)), recipe_changes)
         except BadInput as error:
             problems += error.problems
             continue
+        bases.append(base)
         keys_in_recipes: set[str] = set()
         for draft in _drafts(experiment, base, source, key):
             keys_in_recipes.update(*(point.places for point in draft.points))
@@ -103,7 +110,9 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
         if its_jobs:
             jobs.append(its_jobs)
             added[label_of(its_jobs[0].recipe)] = activation
-    return LoadedStudy(study, list(itertools.chain(*jobs)), tuple(warnings), added)
+    all_jobs = list(itertools.chain(*jobs))
+    snapshot = snapshot_of(source, bases, recipe_changes, list(added.values()), (job.recipe for job in all_jobs))
+    return LoadedStudy(study, all_jobs, tuple(warnings), added, path, replace(snapshot, file_hash=file_hash(path)))
 
 
 def _read_study(path: Path) -> Source:

@@ -337,6 +337,13 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
     return [*tuned, *tests] * len(set(follow_up.seeds))
 
 
+def reads_hub(follow_up: FollowUp) -> bool:
+    """Whether the job's data comes from the Hugging Face hub."""
+    if isinstance(follow_up, FinetuneFollowUp):
+        return follow_up.finetune not in ("probes", "table") and follow_up.data in (None, HUB)
+    return isinstance(follow_up, ZeroShotFollowUp) and follow_up.data in (None, HUB)
+
+
 def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     """Raises BadInput when data are missing that the job needs for a model pre-trained by `recipe`."""
     analysis = follow_up.analyze if isinstance(follow_up, AnalyzeFollowUp) else None

@@ -16,7 +16,7 @@ from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.rates import extrapolated_rate
 from actbench.config import Recipe
-from actbench.config.placement import activation_in_label, as_label, as_recorded, short_name
+from actbench.config.placement import activation_in_label, as_label, short_name
 from actbench.config.sizes import apart_from_size
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, rewriting_problems
@@ -25,13 +25,21 @@ from actbench.messages import Once, filtered, log
 from actbench.store import Run
 from actbench.store.index import flat
 from actbench.study.file import LoadedStudy, load_study
-from actbench.study.follow_ups import EvaluateFollowUp, FollowUp, announce, check_data, expected_runs, plan_follow_up
+from actbench.study.follow_ups import (
+    EvaluateFollowUp,
+    FollowUp,
+    announce,
+    check_data,
+    expected_runs,
+    plan_follow_up,
+    reads_hub,
+)
 from actbench.study.grid import Grid
 from actbench.study.labels import follow_up_titles, planned_labels
 from actbench.study.launchers.shared_code import code_key, keys_worth_sharing
 from actbench.study.node import ExtrapolatedNode, Node, ShorterNode, TunedNode
-from actbench.study.reading.added import warn_of_left_out
 from actbench.study.reading.changes import Changes
+from actbench.study.reading.snapshot import Snapshot
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
@@ -58,7 +66,9 @@ class Graph:
     runs: Path
     required_texts: frozenset[str] = frozenset()
     shared_code: frozenset[str] = frozenset()
-    added: Mapping[str, str] = field(default_factory=dict)  # as in LoadedStudy
+    added: Mapping[str, str] = field(default_factory=dict)  # these three as in LoadedStudy
+    file: Path | None = None
+    snapshot: Snapshot | None = None
 
     @cached_property
     def tuning_ids(self) -> set[str]:
@@ -109,9 +119,8 @@ class Graph:
     @property
     def files(self) -> dict[str, str]:
         """Each of the user's activations, as in "mine.py:act", by the name under which runs record it."""
-        recipes = {node.plan.recipe.model.activation.name: node.plan.recipe for node in self.nodes}
-        own = {name: recipe for name, recipe in recipes.items() if ":" in name}
-        return {as_recorded(recipe).model.activation.name: os.path.relpath(name) for name, recipe in own.items()}
+        code = self.snapshot.code if self.snapshot else {}
+        return {kept: os.path.relpath(typed) for typed, kept in code.items()}
 
     def shares_code(self, recipe: Recipe) -> bool:
         """Whether a local launcher compiles this recipe's run together with others, if it has a compiler."""
@@ -236,17 +245,18 @@ def open_study(path: Path, runs: Path, *, changes: Changes | None = None) -> Gra
     return plan_graph(load_study(path, changes), runs)
 
 
-def plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
+def plan_graph(loaded: LoadedStudy, runs: Path, *, downloads_tasks: bool = True) -> Graph:
     """Prepares every run's tokens and every follow-up's data. Raises BadInput listing everything that cannot run here.
 
-    Shared data is prepared once. If the hub is unreachable, no further requests are made.
+    Shared data is prepared once. If the hub is unreachable, no further requests are made. Without
+    `downloads_tasks`, the data of follow-ups is not checked where it comes from the hub.
     """
     with filtered(Once()), listing_once():
-        return _plan_graph(loaded, runs)
+        return _plan_graph(loaded, runs, downloads_tasks)
 
 
-def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
-    graph = Graph(loaded.study, (), runs, added=loaded.added)
+def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph:
+    graph = Graph(loaded.study, (), runs, added=loaded.added, file=loaded.file, snapshot=loaded.snapshot)
     nodes: dict[tuple[Path, ...], Node] = {}  # by the folders of its plans
     problems: list[Problem] = []
     prepared: dict[str, Plan | ImportPlan] = {}
@@ -254,7 +264,6 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
     across_sizes: list[tuple[Path, ...]] = []  # the keys of the nodes with `extrapolate_grid`
     for warning in loaded.warnings:
         log.warning(warning)
-    warn_of_left_out(loaded.jobs, graph.folder)
 
     def prepare(recipe: Recipe) -> Plan | ImportPlan:
         key = _preparation_key(recipe)
@@ -268,7 +277,8 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
         if data_key not in checked:
             checked.add(data_key)
             for follow_up, (place, key) in zip(job.follow_ups, job.places, strict=True):
-                problems += _missing_data(follow_up, recipe, place, key)
+                if downloads_tasks or not reads_hub(follow_up):
+                    problems += _missing_data(follow_up, recipe, place, key)
         try:
             plans = [prepare(point) for point in points]
             tuning_plans = [prepare(_for_tuning(point)) for point in points] if job.points else []

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from actbench.activations import has_coefficients
 from actbench.analysis.claims import Claim
+from actbench.analysis.first_looks import FOLLOW_THE_LENGTH
 from actbench.analysis.labels import activation_label, usual_partner, with_attention
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
@@ -19,6 +20,7 @@ from actbench.config.finetuning import WITHOUT_COEFFICIENTS
 from actbench.config.placement import activation_in_label, short_name
 from actbench.errors import BadInput, nearest
 from actbench.files import why_no_folder
+from actbench.store.index import changes
 from actbench.study.follow_ups import (
     HUB,
     KNOWN_TASKS,
@@ -111,7 +113,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
         return  # every claim would seem to lack its pairs
     yield from _shorter_problems("controls", "control", study.controls, study, runs)
     unpaired = list(_shorter_problems("first_looks", "first look", study.first_looks, study, runs))
-    yield from unpaired or _first_looks_problems(study)
+    yield from unpaired or _first_looks_problems(study, all_recipes)
     yield from _comparison_problems(study, runs)
     yield from _conflicting_claims(study)
     for key, claim in _claims_by_key(study):
@@ -145,16 +147,28 @@ def _shorter_problems(heading: str, noun: str, pairs: dict[str, str], study: Stu
             yield key, f"{shorter} has no run of '{baseline}' on a seed of {model}", "give both the same seeds"
 
 
-def _first_looks_problems(study: Study) -> Problems:
+def _first_looks_problems(study: Study, recipes: Sequence[Recipe]) -> Problems:
     """Finds a first look that compares with another baseline, and a claim that would be judged on a first look."""
     for model, first_look in study.first_looks.items():
         baseline = study.baseline_of(model)
         if study.baseline_of(first_look) != baseline:
             hint = f"add {first_look}: {baseline} to baselines"
             yield f"first_looks.{model}", f"{first_look} has another baseline than {model}", hint
+        short, long = ([recipe for recipe in recipes if recipe.name == name] for name in (first_look, model))
+        if short and long and (keys := min((_keys_besides_length(short[0], each) for each in long), key=len)):
+            message = f"{first_look} differs from {model} in {', '.join(keys)}, and not only in its length"
+            yield f"first_looks.{model}", message, "give both the same values"
     for key, claim in _claims_by_key(study):
         if study.first_looks and claim.model is None:
             yield key, "the claim is about all models, and so about a first look too", f"name its model in {key}.model"
+
+
+def _keys_besides_length(short: Recipe, long: Recipe) -> list[str]:
+    ignored = ("name", "seed", "hardware.", "logging.", "checkpoint.", "validation.every_steps", *FOLLOW_THE_LENGTH)
+    keys = changes(short.model_dump(mode="json"), long.model_dump(mode="json"))
+    return [
+        key for key in keys if not key.startswith(ignored) and ".activation" not in key and key != "model.attention"
+    ]
 
 
 def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns) -> Problems:

@@ -1,29 +1,37 @@
 """Runs a study: launches unfinished runs, then their follow-ups as each one finishes, and writes the report."""
 
+import os
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
+from time import monotonic
 from typing import Annotated
 
 from pydantic import Field, ValidationError
 
-from actbench.analysis.claims import Statement
+from actbench.analysis.approximation import fit_once, stored_fits
+from actbench.analysis.claims import PlannedMean, Statement
 from actbench.config.section import Section
-from actbench.errors import ActbenchError, BadInput, Problem
+from actbench.errors import ActbenchError, BadInput, Interrupted, Problem
 from actbench.messages import log
 from actbench.report.numbers import plural
-from actbench.report.page import StudyText, write_report
+from actbench.report.page import StudyText
 from actbench.report.tables.table import Table
 from actbench.store import Run
 from actbench.store.atomic import write_json
 from actbench.study.early import verdicts_decided_by, verdicts_of_model
+from actbench.study.file import load_study
 from actbench.study.graph import Graph
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
+from actbench.study.location import Location
 from actbench.study.pairing import check_device, on_one_text
-from actbench.study.reading.added import record_added
+from actbench.study.reading.changes import Changes
+from actbench.study.reading.snapshot import file_hash
+from actbench.study.record import StudyRecord, begun_runs, write_record, write_report_of
 from actbench.study.scheduler import Scheduler, TaskEnded
+from actbench.study.schema import Study
 from actbench.study.selection import select
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.plan import Plan
@@ -31,6 +39,7 @@ from actbench.training.runtime.footprint import check_model_fits
 from actbench.training.runtime.signals import interruptible
 
 STOPPED = "study stopped; the same command resumes from here"
+RECORDING_SHARE = 0.02  # of the time, at most, goes into updating the record of a study with thousands of runs
 
 
 @dataclass
@@ -86,8 +95,9 @@ def run_study(
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         check_device(part)
         check_memory(part)
-    statements = _statements(graph, finished, record=True)
-    record_added(graph.added, graph.folder)
+    statements = _statements(graph.study, graph.folder, graph.claimed_means, finished, record=True)
+    recorder = _Recorder(graph)
+    recorder.write()
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
     scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
     tasks = scheduler.first_tasks()
@@ -99,6 +109,8 @@ def run_study(
 
     def ended(task: Task, result: TaskResult) -> list[Task]:
         following = scheduler.ended(task, result)
+        if following:
+            recorder.write_if_due()
         if on_verdicts is None or scheduler.done == scheduler.total:
             return following
         if model := scheduler.model_completed_by(task):
@@ -110,7 +122,11 @@ def run_study(
             on_verdicts(verdicts)
         return following
 
-    run_tasks(launcher, tasks, ended, STOPPED)
+    try:
+        run_tasks(launcher, tasks, ended, STOPPED)
+    except Interrupted:
+        recorder.write()
+        raise
     graph, part = graph.extended(), scheduler.graph
     waiting = sum(node.best is None for node in part.nodes)
     if waiting:
@@ -127,59 +143,98 @@ def report_study(graph: Graph) -> tuple[Path | None, int]:
     damaged.
     """
     outcome = _report(graph)
-    if outcome.report:
-        record_added(graph.added, graph.folder)
     return outcome.report, outcome.finished
 
 
+def report_recorded(location: Location, changes: Changes) -> tuple[Path | None, int]:
+    """As `report_study`, for the runs in the study's record. Only a file that was edited is read, with `changes`."""
+    record = location.record
+    assert record is not None
+    if location.is_edited:
+        study = load_study(location.file, changes).study
+        n_finished = sum(run.manifest is not None for run in begun_runs(record, location.folder, record.all_ids))
+        means = tuple(mean for mean in record.text.means if any(map(mean.is_claimed_by, study.all_claims)))
+        text = _text(study, _statements(study, location.folder, means, n_finished), means)
+        text = replace(text, added=record.text.added, files=record.text.files)
+        record = replace(record, text=text, baseline=study.baseline, baselines=study.baselines)
+        write_record(replace(record, file_hash=file_hash(location.file)), location.folder)
+    verdicts, n_finished = write_report_of(record, location.folder)
+    return None if verdicts is None else location.folder / "report.html", n_finished
+
+
 def _report(graph: Graph) -> Outcome:
+    record = _record(graph)
+    if begun_runs(record, graph.folder, record.all_ids):
+        write_record(record, graph.folder)
+    verdicts, finished = write_report_of(record, graph.folder)
+    return Outcome(None if verdicts is None else graph.folder / "report.html", finished, verdicts=verdicts)
+
+
+def _record(graph: Graph) -> StudyRecord:
     study, known = graph.study, graph.known()
-    begun = [run for run in known if (run.folder / "run.json").is_file()]
-    finished = sum(run.manifest is not None for run in begun)
-    compared = graph.compared(begun)
-    if all(run.manifest is None for run in compared):
-        return Outcome(None, finished)
-    report = graph.folder / "report.html"
-    log.info(f"writing {report}")
-    waiting = [node for node in graph.nodes if node.best is None and not node.shortens]
-    begun_ids = {run.id for run in begun}
-    not_begun = [run for run in known if run.id not in begun_ids and run.id not in graph.shorter_ids]
-    missing = len(waiting) + len(not_begun)
-    statements = _statements(graph, finished)
-    text = StudyText(
-        study.title,
-        study.about,
-        study.all_claims,
-        study.comparisons,
-        statements,
-        missing,
-        study.margin,
-        study.note,
-        graph.claimed_means,
-        study.controls,
-        study.first_looks,
-        added=tuple(graph.added),
-        files=graph.files,
+    n_finished = sum(run.manifest is not None for run in known)
+    text = _text(study, _statements(study, graph.folder, graph.claimed_means, n_finished), graph.claimed_means)
+    return StudyRecord(
+        text=replace(text, added=tuple(graph.added), files=graph.files),
+        baseline=study.baseline,
+        baselines=study.baselines,
+        chosen=study.chosen,
+        runs=tuple(run.id for run in graph.compared(known)),
+        tuning_runs=tuple(sorted(graph.tuning_ids)),
+        grids=tuple(tuple(run.id for run in grid) for grid in graph.grids),
+        shorter={node.shortens.run.id: node.run.id for node in graph.nodes if node.shortens},
+        waiting=sum(node.best is None and not node.shortens for node in graph.nodes),
+        stated=study.record,
+        fits=stored_fits(study.approximation, graph.runs) if study.approximation else None,
+        file=os.path.relpath(graph.file.resolve(), graph.folder.resolve()) if graph.file else "",
+        file_hash=graph.snapshot.file_hash if graph.snapshot else "",
+        working_folder=os.path.relpath(Path.cwd(), graph.folder.resolve()),
+        snapshot=graph.snapshot,
+    )
+
+
+def _text(study: Study, statements: tuple[Statement, ...], means: tuple[PlannedMean, ...]) -> StudyText:
+    return StudyText(
+        title=study.title,
+        about=study.about,
+        note=study.note,
+        claims=study.all_claims,
+        comparisons=study.comparisons,
+        statements=statements,
+        margin=study.margin,
+        means=means,
+        controls=study.controls,
+        first_looks=study.first_looks,
         beside_evidence=study.beside_evidence,
     )
-    fits = None
-    if study.approximation is not None:
-        from actbench.analysis.approximation import stored_fits
-
-        fits = stored_fits(study.approximation, graph.runs)
-    verdicts = write_report(
-        graph.folder, text, compared, study.all_baselines, study.chosen, fits, graph.grids, graph.shorter_runs()
-    )
-    return Outcome(report, finished, verdicts=verdicts)
 
 
-def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[Statement, ...]:
+class _Recorder:
+    """Keeps the study's record up to date while it runs, so that a report can be written at any time."""
+
+    def __init__(self, graph: Graph):
+        self.graph, self.next_at = graph, 0.0
+
+    def write(self) -> None:
+        started = monotonic()
+        self.graph = self.graph.extended()
+        write_record(_record(self.graph), self.graph.folder)
+        self.next_at = monotonic() + (monotonic() - started) / RECORDING_SHARE
+
+    def write_if_due(self) -> None:
+        if monotonic() >= self.next_at:
+            self.write()
+
+
+def _statements(
+    study: Study, folder: Path, means: tuple[PlannedMean, ...], finished: int, *, record: bool = False
+) -> tuple[Statement, ...]:
     """Returns the statements recorded at earlier launches, followed by the current one if it differs.
 
     Empty if there is no record. `record` appends the current statement, creating the record if the study claims or
     compares anything. Raises BadInput where the record is damaged.
     """
-    study, path = graph.study, graph.folder / graph.study.record
+    path = folder / study.record
     try:
         recorded = Stated.model_validate_json(path.read_bytes()).statements
     except FileNotFoundError:
@@ -199,12 +254,12 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
         claim=study.claim,
         claims=study.claims,
         comparisons=study.comparisons,
-        means=graph.claimed_means,
+        means=means,
     )
     if recorded and recorded[-1].parts() == now.parts() and recorded[-1].means == now.means:
         return recorded
     if record:
-        graph.folder.mkdir(parents=True, exist_ok=True)
+        folder.mkdir(parents=True, exist_ok=True)
         write_json(path, Stated(statements=(*recorded, now)).model_dump(mode="json"))
     return (*recorded, now)
 
@@ -214,8 +269,6 @@ def _approximate(graph: Graph) -> dict[str, str]:
     request = graph.study.approximation
     if request is None:
         return {}
-    from actbench.analysis.approximation import fit_once
-
     failed = {}
     for target, activation, size in request.combinations:
         try:

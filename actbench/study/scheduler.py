@@ -1,6 +1,7 @@
 """Decides which of a study's tasks can start, and reports each one that ends."""
 
 import re
+import textwrap
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -36,6 +37,10 @@ class TaskEnded:
         if left and self.follow_ups_left:
             left += f", then {plural(self.follow_ups_left, 'follow-up')}"
         return f"[{self.done}/{self.total}] {self.task.title}: {self.summary}{left}"
+
+    def to_text(self, width: int) -> str:
+        """Its line for a terminal of this width, broken only between words."""
+        return textwrap.fill(str(self), width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
 
 
 class Scheduler:
@@ -226,4 +231,4 @@ def _summary(runs: list[Run]) -> str:
         return f"validation loss {summary['validation_loss']:.4f} after {summary['seconds']:.0f} s"
     metric, value = summary["headline"]["metric"], summary["headline"]["value"]
     remark = " (a constant answer)" if n_constant else ""
-    return f"{metric} not finite" if value is None else f"{metric} {value:.4f}{remark}"
+    return f"{metric} not finite" if value is None else f"{metric} {value:.2%}{remark}"

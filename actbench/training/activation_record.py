@@ -9,6 +9,7 @@ import torch
 from safetensors.torch import save_file
 from torch import Tensor, nn
 
+from actbench.activations.registry import is_built_in
 from actbench.config.placement import placement, recipe_slot
 from actbench.config.schema import BertSection, GptSection
 from actbench.data.tokens.batches import Batch
@@ -85,6 +86,10 @@ def write_activations(
         }
         for slot, width in slot_widths(model).items()
     ]
+    modules = activation_slots(model)
+    for slot in slots:
+        if not is_built_in(slot["activation"]["name"]):
+            slot |= {"formula": modules[slot["name"]].formula, "lr_multiplier": modules[slot["name"]].lr_multiplier}
     write_json(folder / "activations.json", Activations(slots=slots))
     with replacing(folder / "activation_inputs.safetensors") as temporary:
         save_file(inputs, str(temporary))

@@ -6,18 +6,11 @@ from typing import NamedTuple
 
 from actbench.report.tables.table import Table
 from actbench.trial import settings
-from actbench.trial.results import conclusions, figure, table
+from actbench.trial.results import conclusions, table
 from actbench.trial.results.advice import Conclusion
 from actbench.trial.results.conclusions import Findings
 from actbench.trial.results.result import Result
 from actbench.trial.settings import DECODERS, LONG_DECODERS, Setting
-
-
-class Plot(NamedTuple):
-    """A figure's file, and the function that draws it from the results, the baseline and the margin."""
-
-    file: str
-    draw: Callable[[Sequence[Result], str, float, Path], None]
 
 
 class Mode(NamedTuple):
@@ -28,13 +21,12 @@ class Mode(NamedTuple):
     settings: Callable[[Setting, int], list[Setting]]  # from the first one, and the number of sizes or rungs
     tables: Callable[[Sequence[Result], str, float, Sequence[str]], list[Table]]
     conclusion: Callable[[Findings], Conclusion]
-    plot: Plot | None = None
+    figure: str  # its file
+    varies_size: bool = False  # its settings are sizes of one model, and its figure has those on the x axis
     has_first_look: bool = False  # its first setting gives no verdict, and it trains only the runs that one needs
     has_trend: bool = False  # it ends with what becomes of a difference over its settings
     tunes_rates: bool = False
 
-
-LADDER_PLOT = Plot("ladder.svg", figure.plot_ladder)
 
 USUAL = Mode(
     option="",
@@ -42,7 +34,7 @@ USUAL = Mode(
     settings=lambda first, _: settings.two_lengths(first),
     tables=table.lengths_tables,
     conclusion=conclusions.of_both_lengths,
-    plot=Plot("lengths.svg", figure.plot_thorough),
+    figure="lengths.svg",
     has_first_look=True,
 )
 QUICK = USUAL._replace(option="--quick", settings=lambda first, _: settings.two_lengths(first)[:1])
@@ -52,6 +44,8 @@ ONE_LENGTH = Mode(  # with --recipe, --sizes or a length
     settings=settings.doubling_widths,
     tables=table.tables,
     conclusion=conclusions.of_widest_model,
+    figure="sizes.svg",
+    varies_size=True,
 )
 THOROUGH = Mode(
     option="--thorough",
@@ -59,7 +53,7 @@ THOROUGH = Mode(
     settings=lambda first, _: settings.with_controls(first),
     tables=table.thorough_tables,
     conclusion=conclusions.of_controls,
-    plot=Plot("thorough.svg", figure.plot_thorough),
+    figure="thorough.svg",
     has_trend=True,
     tunes_rates=True,
 )
@@ -69,6 +63,7 @@ LADDER = Mode(
     settings=settings.ladder_from,
     tables=table.tables,
     conclusion=conclusions.of_ladder,
-    plot=LADDER_PLOT,
+    figure="ladder.svg",
+    varies_size=True,
     has_trend=True,
 )

@@ -30,10 +30,10 @@ from actbench.trial.checks import announce_setting, check_finished_runs, check_t
 from actbench.trial.defaults import resolved
 from actbench.trial.ladder import OWN_TEXT, lack_of_text, reach, rungs_begun, unsaved_study, without_losers
 from actbench.trial.lengths import announce_time, train_both_lengths
-from actbench.trial.modes import LADDER, LADDER_PLOT
+from actbench.trial.modes import LADDER
 from actbench.trial.plan import write_study
 from actbench.trial.request import Trial
-from actbench.trial.results.comparison import trial_results
+from actbench.trial.results.comparison import trends_over_sizes, trial_results
 from actbench.trial.results.summary import TrialSummary, tables_of
 from actbench.trial.results.table import row_in_words
 from actbench.trial.timing import Machine, fitted_to_minutes, seconds_left
@@ -148,7 +148,12 @@ def _train(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress |
     _announce(trial, graph)
     task_ended = log.info if on_progress is None else _Watcher(trial, graph, on_progress)
     outcome = run_study(graph, machine.open_launcher(machine.runs, graph.folder), retry=True, on_progress=task_ended)
-    return TrialSummary(trial, graph.study.baseline, trial_results(trial, graph), outcome)
+    return _summary(trial, graph, outcome)
+
+
+def _summary(trial: Trial, graph: Graph, outcome: Outcome) -> TrialSummary:
+    results, trends = trial_results(trial, graph), trends_over_sizes(trial, graph)
+    return TrialSummary(trial, graph.study.baseline, results, outcome, size_trends=trends)
 
 
 def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
@@ -216,9 +221,7 @@ def _train_rung(trial: Trial, machine: Machine, on_progress: OnProgress | None) 
     check_finished_runs(graph)
     _train_nodes(trial, machine, on_progress, graph, graph.nodes)
     outcome = Outcome(folder / "report.html", len(graph.finished()), graph.failed())
-    return TrialSummary(
-        trial, graph.study.baseline, trial_results(trial, graph), outcome, figure=folder / LADDER_PLOT.file
-    )
+    return replace(_summary(trial, graph, outcome), figure=folder / LADDER.figure)
 
 
 def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:

@@ -90,7 +90,7 @@ def _observation(run: LoggedRun, metric: Metric) -> Observation:
 
 
 def _used(runs: Sequence[LoggedRun], finding: Finding) -> list[LoggedRun]:
-    return [run for run in counted(runs) if not finding.paired_seeds or run.seed in finding.paired_seeds]
+    return [run for run in counted(runs) if not finding.by_seed or run.seed in finding.by_seed]
 
 
 def _name_unused(runs: Sequence[LoggedRun], comparisons: Sequence[Comparison], baseline: str) -> None:

@@ -83,7 +83,7 @@ class Log:
             run.cautions.append(f"has several values of {self.metric} at its last step, of which the last counts")
         run.n_validations += (self.step, self.epoch, value) != (run.step, run.epoch, run.value)
         run.step, run.epoch, run.value, run.seconds = self.step, self.epoch, value, self.seconds
-        run.line, run.later_metric, run.later_loss = entry.quote(name), "", 0.0
+        run.line, run.later_metric, run.later_loss, run.has_traceback = entry.quote(name), "", 0.0, False
         run.is_finished = self.stopped_at == (self.step, self.epoch)
         if self.seconds is None and self.step and self.step_times:
             run.seconds = self.step * median(self.step_times)
@@ -100,6 +100,7 @@ class Log:
         numbers = entry.numbers
         if self._since(run.step, run.epoch) < 0:  # the next run has begun
             return
+        run.has_traceback |= entry.is_crash
         if total := first_of(TRAINING_TIMES, numbers):
             run.seconds = self.seconds = numbers[total]
         if entry.is_stop or "train_runtime" in numbers:

@@ -24,6 +24,7 @@ class Entry:
     text: str = ""  # only a text log has this and what follows
     step_seconds: float | None = None
     is_stop: bool = False  # the trainer says that it stops early
+    is_crash: bool = False  # it begins a traceback
     short_end: float | None = None  # a number of at most two decimals, in which the file ends without a newline
 
     def quote(self, name: str) -> str:
@@ -63,6 +64,7 @@ class LoggedRun:
     later_loss: float = 0.0  # the last training loss
     later_metric: str = ""  # such as quantized_val_loss
     is_finished: bool = False  # its trainer says so, whatever its steps
+    has_traceback: bool = False
 
     fingerprint: int | None = None  # equal for two copies of a run
     cautions: list[str] = field(default_factory=list)

@@ -35,7 +35,8 @@ def screen(runs: Sequence[LoggedRun], *, is_table: bool) -> None:
                 _screen_unlabelled(of_variant)
     repeated = {(run.model, run.variant, run.seed) for run in counted(runs) if run.seed}
     for run in runs:
-        if run.has_empty_result and run.seed and run.variant:
+        has_crashed = run.has_traceback and run.fault and not run.failure  # after its last step, that does no harm
+        if (run.has_empty_result or has_crashed) and run.seed and run.variant:
             run.failure = "crashed"
         if run.failure == "crashed" and (run.model, run.variant, run.seed) in repeated:
             run.failure = None  # its seed has a result after all

@@ -77,6 +77,7 @@ def _parse(line: str, entry: Entry) -> None:
     if seed := _SEED.search(line):
         entry.numbers["seed"] = int(seed[1])
     entry.is_stop = bool(_STOPPED.search(line))
+    entry.is_crash = "traceback (most recent call last)" in line
     if _DIVERGED.search(line):  # many trainers stop rather than log such a loss
         entry.numbers["loss"] = math.nan
     entry.numbers = _named_numbers(_ASIDE.sub("", line), has_label=bool(step or epoch)) | entry.numbers

@@ -10,7 +10,7 @@ baseline: gelu
 
 # Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of tests for each scale.
 # Each claim is about the function as written, and is tested alone.
-margin: 0.01
+margin: 0.01                   # as stated before its runs; the default is 0.005
 claims:
   - {text: "RAFT: RAF reaches a lower validation loss than GELU.", activation: raf}
   - {text: "PolyCom: PolyReLU reaches a lower validation loss than GELU.", activation: poly_relu}

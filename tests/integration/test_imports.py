@@ -60,19 +60,19 @@ def test_a_package_imports_only_from_those_below_it():
 DECIDING = {
     *("decide", "on_claim", "lies_within"),
     *("holm", "holm_corrected", "corrected"),
-    *("t_test", "paired", "paired_difference", "mean_difference", "welch", "permutation_p"),
+    *("t_test", "paired", "paired_difference", "mean_difference", "pair_up", "welch", "permutation_p"),
 }
 ASKING = {"is_significant", "is_level", "loss_verdict", "is_within_margin"}
 
 
 def test_only_the_analysis_tests_corrects_and_decides():
-    for layer, place, name in imports():
-        if layer != "analysis":
-            assert name[:2] != ["actbench", "analysis"] or name[-1] not in DECIDING, place
-    for file in (ROOT / "actbench").rglob("*.py"):
+    for file in (*(ROOT / "actbench").rglob("*.py"), *(ROOT / "scripts").glob("*.py")):
+        if "analysis" in file.relative_to(ROOT).parts:
+            continue
+        for name in imported_names(file):
+            assert not name.startswith("actbench.analysis.") or name.rpartition(".")[2] not in DECIDING, (file, name)
         source = file.read_text(encoding="utf-8")
-        if "analysis" not in file.relative_to(ROOT).parts:
-            assert not re.search(rf"\.({'|'.join(ASKING)})\b|\.verdict\(Policy|\bttest_", source), file
+        assert not re.search(rf"\.({'|'.join(ASKING)})\b|\.verdict\(Policy|\bttest_", source), file
 
 
 def run_time_nodes(node):

@@ -14,7 +14,8 @@ from actbench.analysis.cohorts import cohorts
 from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import Curve
 from actbench.cli.plot import activations
-from actbench.report.figures.drawing import KNOWN_COLOURS, LinePanel, colours, line_figure
+from actbench.report.figures.colours import KNOWN_COLOURS, colours
+from actbench.report.figures.drawing import LinePanel, line_figure
 from actbench.report.figures.results import loss_chart, mean_curve, plot_curves, plot_differences_over_training
 from support import fake_runs
 from support.faults import full_disk, refusal

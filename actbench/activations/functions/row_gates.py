@@ -73,6 +73,7 @@ class MotifGLU(Activation):
     symbols: ClassVar = {"weight": "w_1, w_2, w_3", "bias": "b"}
     gated = True
     whole_row = True
+    not_fitted = ("weight",)  # a fit would saturate their sigmoids, which then hardly learn
 
     def __init__(self, scale: PositiveFloat = 0.5, eps: Eps = 1e-6, width: int | None = None):
         super().__init__()

@@ -15,24 +15,22 @@ from actbench.analysis.curves import EDGES, Array, SlotCurve, X, curves_over_tra
 from actbench.analysis.model_curves import BEFORE, PRETRAINED, ModelCurves, chosen_slots, distance, whole_row_notes
 from actbench.config.placement import LAYER, POOLER
 from actbench.errors import BadInput, Problem
+from actbench.report.figures.colours import MUTED, colours, progress_colours, shades
 from actbench.report.figures.drawing import (
-    MUTED,
     HeatMap,
     Line,
     LinePanel,
-    colours,
     figure_format,
     heat_figure,
     line_figure,
-    progress_colours,
     save,
-    shades,
     style,
 )
 from actbench.store import Run
 from actbench.store.atomic import replacing
 
 TYPICAL_RANGE = (-1.0, 4.1)  # the range of the fixed functions on [-4, 4]
+CHANNELS = "range over channels (line: mean)"
 MAX_INITIAL_CURVES = 3  # dotted curves in a panel: more would hide what was learned
 MAX_LINES, MAX_PANELS, MAX_FRAMES = 40, 6, 60  # limits on the number of training steps that are drawn
 FRAME_MS, LAST_MS, FRAME_DPI = 150, 2000, 90  # how long an animation shows a step, and the last one
@@ -204,9 +202,10 @@ def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str,
         if curve.learnable:
             key = curve.initial.tobytes()
             dotted[key] = Line(start, MUTED if key in dotted else colour, X, curve.initial, style=":", width=1.1)
-    learned = [Line(label, colour, X, curve.final, width=1.3) for label, colour, curve in curves]
+    learned = [Line(label, colour, X, curve.final, curve.channels, width=1.3) for label, colour, curve in curves]
     shown = dotted.values() if len(dotted) <= MAX_INITIAL_CURVES else ()
-    return LinePanel(title, "input x", "f(x)", [*learned, *shown], ylim=ylim)
+    band_label = CHANNELS if any(line.band for line in learned) else ""
+    return LinePanel(title, "input x", "f(x)", [*learned, *shown], ylim=ylim, band_label=band_label)
 
 
 def _y_limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, AxisLimits]:
@@ -218,7 +217,7 @@ def _y_limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, 
 def _y_range(models: Sequence[ModelCurves], slots: Sequence[str]) -> AxisLimits:
     """Returns limits that show the curves where 99 % of the inputs fall; elsewhere, only within TYPICAL_RANGE."""
     curves = [model.slots[slot] for model in models for slot in slots if slot in model.slots]
-    where_inputs_fall = [curve.final[_input_range(curve)] for curve in curves]
+    where_inputs_fall = [y[_input_range(curve)] for curve in curves for y in curve.channels or [curve.final]]
     elsewhere = [curve.final.clip(*TYPICAL_RANGE) for curve in curves]
     values = np.concatenate(where_inputs_fall + elsewhere)
     margin = 0.06 * (float(np.ptp(values)) or 1.0)

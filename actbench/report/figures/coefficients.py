@@ -9,17 +9,21 @@ import numpy as np
 from actbench.analysis.cohorts import cohorts, grouped, named_variants
 from actbench.analysis.curves import Array, logged_coefficients, recorded_slots
 from actbench.errors import BadInput, Problem
-from actbench.report.figures.activations import panel_title
-from actbench.report.figures.drawing import PALETTE, Line, LinePanel, line_figure, progress_colours, save
-from actbench.report.numbers import join, mean_and_sd, mean_sd
+from actbench.report.figures.activations import CHANNELS, panel_title
+from actbench.report.figures.colours import PALETTE, progress_colours
+from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
+from actbench.report.numbers import fixed, join, mean_and_sd, mean_sd, value_range
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run
+
+MAX_SET = 24  # coefficients of one parameter that get a line each
 
 
 class Trajectory(NamedTuple):
     """One coefficient of one slot of a run: its value at every step it was logged, the first before training.
 
-    `activation` is the variant's unique name. Where a slot has several sets of coefficients, a value is their mean.
+    `activation` is the variant's unique name. Of a coefficient per channel or per group, a value is their mean,
+    and `extremes` has the lowest and the highest at each step.
     """
 
     activation: str
@@ -28,6 +32,7 @@ class Trajectory(NamedTuple):
     coefficient: str
     steps: list[int]
     values: list[float]
+    extremes: tuple[list[float], list[float]] | None = None
 
 
 def trajectories(runs: Sequence[Run]) -> list[Trajectory]:
@@ -56,8 +61,15 @@ def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
             lines = []
             for path in of_slot:
                 colour = palette[names.index(path.coefficient)]
-                lines.append(Line(path.coefficient, colour, np.array(path.steps), np.array(path.values), width=1.1))
-            panels.append(LinePanel(f"{variant}, {panel_title(slot).lower()}", "step", "value", lines))
+                band = path.extremes and (np.array(path.extremes[0]), np.array(path.extremes[1]))
+                lines.append(
+                    Line(path.coefficient, colour, np.array(path.steps), np.array(path.values), band, width=1.1)
+                )
+            title, band_label = (
+                f"{variant}, {panel_title(slot).lower()}",
+                CHANNELS if any(each.band for each in lines) else "",
+            )
+            panels.append(LinePanel(title, "step", "value", lines, band_label=band_label))
     save(line_figure(panels), file)
 
 
@@ -71,11 +83,16 @@ def coefficients_table(paths: Sequence[Trajectory]) -> Table:
         where = {"activation": variant, "slot": slot, "coefficient": name, "seeds": len(seeds)}
         values = {"first": mean_sd(first), "last": mean_sd(last), "moved": mean_sd(np.subtract(last, first))}
         rows.append({**where, **values, "runs": [path.run for path in seeds]})
+        if extremes := [bound[-1] for path in seeds for bound in path.extremes or ()]:
+            rows[-1]["channels"] = {"min": min(extremes), "max": max(extremes)}
     last_steps = sorted({path.steps[-1] for path in paths})
     ends = join(f"{step:,}" for step in last_steps)
     note = f"First: before training, or where it was logged first; last: after {ends} steps."
     columns = [text("activation"), text("slot"), text("coefficient"), number("seeds")]
     columns += [number(title, show=mean_and_sd(4)) for title in ("first", "last", "moved")]
+    if any("channels" in row for row in rows):
+        columns.append(number("last, over channels", "channels", lambda ends: value_range([*ends.values()], fixed(3))))
+        note += " Of a coefficient per channel, the first three figures are means over the channels."
     return Table.of("coefficients", "Coefficients over training, mean ± sd over seeds", columns, rows, [note])
 
 
@@ -87,27 +104,31 @@ def _trajectories_of(variant: str, run: Run) -> Iterator[Trajectory]:
         activation = slots[slot]["activation"] if slot in slots else run.info["recipe"]["model"]["activation"]
         initial = slots[slot]["initial"] if slot in slots else {}
         has_several_sets = dict(activation).get("sharing", "layer") != "layer"
+        width = slots[slot].get("width") if slot in slots else None
         for name, first in parameters.items():
-            size = _set_size(first, has_several_sets)
+            size = _set_size(first, has_several_sets, width)
             by_step = {step: values[slot][name] for step, values in rows.items()}
             if name in initial:
                 by_step = {0: initial[name], **by_step}
-            history = np.array([_mean_set(value, size) for value in by_step.values()], dtype=float)  # (steps, size)
-            for index, values in enumerate(history.T):
+            history = np.array([_over_sets(value, size) for value in by_step.values()], dtype=float)  # (steps, 3, size)
+            for index, (means, lowest, highest) in enumerate(history.T.tolist()):
                 indexed = f"{name}[{index}]" if size > 1 else name
-                yield Trajectory(variant, run.id, slot, indexed, list(by_step), values.tolist())
+                extremes = (lowest, highest) if lowest != highest else None
+                yield Trajectory(variant, run.id, slot, indexed, list(by_step), means, extremes)
 
 
-def _set_size(logged: Any, has_several_sets: bool) -> int:
-    """The number of coefficients in one set of a logged parameter. Several sets lie along its first axis."""
+def _set_size(logged: Any, has_several_sets: bool, width: int | None) -> int:
+    """The number of coefficients in one set of a logged parameter. Sets lie along its first axis, or its channels."""
     if isinstance(logged, Mapping):
         return 1
     shape = np.shape(logged)[1:] if has_several_sets else np.shape(logged)
-    return shape[-1] if shape else 1
+    is_per_channel = not shape or shape[-1] == width or shape[-1] > MAX_SET
+    return 1 if is_per_channel else shape[-1]
 
 
-def _mean_set(logged: Any, size: int) -> Array:
-    """Returns (size,): the mean over a parameter's sets. Of one with many coefficients, only the mean was logged."""
+def _over_sets(logged: Any, size: int) -> Array:
+    """Returns (3, size): the mean, minimum and maximum over a parameter's sets. A large one logs only those."""
     if isinstance(logged, Mapping):
-        return np.array([logged["mean"]])
-    return np.asarray(np.reshape(logged, (-1, size)).mean(0))
+        return np.array([[logged["mean"]], [logged["min"]], [logged["max"]]])
+    sets = np.reshape(logged, (-1, size))
+    return np.array([sets.mean(0), sets.min(0), sets.max(0)])

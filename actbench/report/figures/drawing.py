@@ -1,4 +1,4 @@
-"""The parts of all figures: style, colours, reproducible files, and panels of lines or of heat maps.
+"""The parts of all figures: style, reproducible files, and panels of lines or of heat maps.
 
 Figures are built from matplotlib's objects; nothing here or in the figures touches pyplot's global state.
 """
@@ -7,61 +7,41 @@ from __future__ import annotations
 
 import contextlib
 import io
-import itertools
 import math
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 import numpy as np
-from matplotlib import colormaps
+from matplotlib import matplotlib_fname, rc_context, rc_params_from_file
+from matplotlib.artist import Artist
 from matplotlib.axes import Axes
-from matplotlib.colors import LinearSegmentedColormap, to_hex
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
+from matplotlib.patches import Patch
 from matplotlib.style import context
 from matplotlib.ticker import MaxNLocator, NullFormatter
 from numpy.typing import NDArray
 
 from actbench.errors import BadInput, Problem, nearest, plain
+from actbench.report.figures.colours import MUTED
 from actbench.report.spelling import spelled
 from actbench.store.atomic import write_bytes
-
-if TYPE_CHECKING:
-    from actbench.analysis.cohorts import Variant
 
 Array = NDArray[np.float64]
 
 # Metadata that would change with the clock or the library's version, by format. None removes an entry.
 METADATA: dict[str, dict[str, None]] = {"pdf": {"CreationDate": None}, "png": {"Software": None}, "svg": {"Date": None}}
-# After Okabe & Ito (2008) and the muted scheme of Tol (2021), each with a contrast of 3 on white at least (WCAG 2.2).
-KNOWN_COLOURS = {
-    "gelu": "#222222",
-    "raf": "#d55e00",
-    "poly_norm": "#0072b2",
-    "poly_relu": "#009e73",
-    "swiglu": "#cc79a7",
-    "silu": "#c38700",
-    "relu": "#4999c6",
-    "geglu": "#882255",
-    "reglu": "#999933",
-    "relu2": "#41a291",
-    "xielu": "#aa4499",
-    "splash": "#117733",
-    "prelu": "#332288",
-    "swish_beta": "#af8e3b",
-}
-PALETTE = tuple(KNOWN_COLOURS.values())
-MUTED = "#6b6b6b"
 STYLE = Path(__file__).with_name("figures.mplstyle")
 
-PANEL, LEGEND_ROW = (2.6, 2.1), 0.2  # inches
-PANEL_SCALE = {1: 1.8, 2: 1.45}  # scale factors for figures with few panels
-TITLE_LETTERS = 30  # that fit in a line above a panel
+COLUMN, PAGE = 3.25, 6.75  # inches: the widths of a paper with two columns, such as ICML's
+LEGEND_ROW = 0.17  # inches
+BAND_OPACITY = 0.16
 MAX_MARKED = 12  # a line with more points has no markers
+MAX_TICKS = 5
 HISTOGRAM_HEIGHT = 0.22  # as a fraction of the panel's height
 CELL, LETTER = 0.3, 0.075  # widths of a heat map's cell and of a character, in inches
 MAX_ANNOTATED = 16  # a heat map with more columns has small cells without numbers
@@ -72,8 +52,10 @@ _also_as_pdf = ContextVar("also_as_pdf", default=False)
 
 @contextlib.contextmanager
 def style() -> Iterator[None]:
-    """The settings a figure is built and saved under, whatever a user's own matplotlibrc says."""
-    with context(["default", STYLE]):
+    """The settings a figure is built and saved under, with those of the user's matplotlibrc on top."""
+    own = rc_params_from_file(matplotlib_fname(), use_default_template=False)
+    own.pop("backend", None)  # setting it would import pyplot
+    with context(["default", STYLE]), rc_context(own):
         yield
 
 
@@ -121,36 +103,6 @@ def _write(figure: Figure, path: Path) -> None:
     write_bytes(path, content)
 
 
-def colours(names: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Maps each (label, activation) to a colour. An activation's shortest label gets its entry in KNOWN_COLOURS."""
-    ordered = sorted(set(names), key=lambda pair: (len(pair[0]), pair))
-    shortest_label = {activation: label for label, activation in reversed(ordered)}
-    absent_first = sorted(KNOWN_COLOURS, key=lambda activation: activation in shortest_label)
-    spare = itertools.cycle([KNOWN_COLOURS[activation] for activation in absent_first])
-    colour_of = {}
-    for label, activation in ordered:
-        has_own_colour = activation in KNOWN_COLOURS and shortest_label[activation] == label
-        colour_of[label] = KNOWN_COLOURS[activation] if has_own_colour else next(spare)
-    return colour_of
-
-
-def variant_colours(variants: Iterable[tuple[str, Variant]]) -> dict[str, str]:
-    """A colour for each (name, variant)."""
-    return colours((name, variant.first.activation) for name, variant in variants)
-
-
-def shades(colour: str, count: int) -> list[str]:
-    """The colour itself and lighter ones after it, for lines of one activation."""
-    lighter = LinearSegmentedColormap.from_list("", [colour, "white"])
-    return [to_hex(lighter(fraction)) for fraction in np.linspace(0, 0.6, count)]
-
-
-def progress_colours(count: int) -> list[str]:
-    """Colours from light to dark, for ordered things: layers, or steps of training."""
-    # Without viridis's yellow, which is lost on white.
-    return [to_hex(colormaps["viridis_r"](fraction)) for fraction in np.linspace(0.14, 1.0, count)]
-
-
 @dataclass(frozen=True)
 class Line:
     """A line; `band` is the range of its seeds, (low, high). Lines of one label share an entry in the legend."""
@@ -179,6 +131,8 @@ class LinePanel:
     integer_x: bool = False
     ylim: tuple[float | None, float | None] = (None, None)
     inputs: Sequence[Line] = ()
+    x_ticks: Sequence[float] = ()  # the values that were tried; each gets a marker
+    band_label: str = ""  # the legend's entry for the bands of its lines
 
 
 class HeatMap(NamedTuple):
@@ -203,26 +157,41 @@ def mean_line(label: str, colour: str, x: Array, seeds: Array, width: float = 1.
 @style()
 def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figure:
     """The panels in rows, with one legend of all lines above. Activations are spelled as in their papers."""
-    per_row = min(per_row or _per_row(len(panels)), len(panels))
-    rows, scale = math.ceil(len(panels) / per_row), PANEL_SCALE.get(len(panels), 1.0)
     named = [line for panel in panels for line in panel.lines if line.label]
-    entries = {line.label: line for line in named}
-    mixed = {line.label for line in named if line.colour != entries[line.label].colour}
-    width = scale * PANEL[0] * per_row + 0.3
-    columns = max(1, int(width / (0.55 + 0.09 * max(map(len, entries), default=1))))
-    height = scale * PANEL[1] * rows + LEGEND_ROW * math.ceil(len(entries) / columns) + 0.1
-    figure, axes = _axes(len(panels), per_row, width, height)
+    keys: list[Artist] = []
+    for label, line in {line.label: line for line in named}.items():
+        is_mixed = any(other.label == label and other.colour != line.colour for other in named)
+        colour, marker = MUTED if is_mixed else line.colour, "o" if line.style == "none" else None
+        keys.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, marker=marker, label=spelled(label)))
+    for label in dict.fromkeys(panel.band_label for panel in panels if panel.band_label):
+        keys.append(Patch(color=MUTED, alpha=2 * BAND_OPACITY, linewidth=0, label=label))
+    figure, axes = panel_grid(len(panels), keys, per_row)
+    letters = int(figure.get_figwidth() / min(per_row or _per_row(len(panels)), len(panels)) / LETTER)
     for ax, panel in zip(axes, panels, strict=True):
-        ax.set_title(textwrap.fill(spelled(panel.title), int(scale * TITLE_LETTERS), break_on_hyphens=False))
+        ax.set_title(textwrap.fill(spelled(panel.title), letters, break_on_hyphens=False))
         _draw_lines(ax, panel)
-    handles = []
-    for label, line in entries.items():
-        colour = MUTED if label in mixed else line.colour
-        marker = "o" if line.style == "none" else None
-        handles.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, marker=marker, label=spelled(label)))
-    if handles:
-        figure.legend(handles=handles, loc="outside upper left", ncols=columns)
+    add_legend(figure, keys)
     return figure
+
+
+def panel_grid(count: int, keys: Sequence[Artist], per_row: int | None = None) -> tuple[Figure, list[Axes]]:
+    """A figure with room for a legend of these keys. One panel fills a paper's column, and several fill its page."""
+    per_row = min(per_row or _per_row(count), count)
+    width = COLUMN if per_row == 1 else PAGE
+    panel_height = max(1.6, 0.68 * width / per_row)
+    legend_height = LEGEND_ROW * math.ceil(len(keys) / _legend_columns(width, keys))
+    return _axes(count, per_row, width, panel_height * math.ceil(count / per_row) + legend_height)
+
+
+def add_legend(figure: Figure, keys: Sequence[Artist]) -> None:
+    """Puts the legend above the panels, in as many columns as fit."""
+    if keys:
+        figure.legend(handles=keys, loc="outside upper left", ncols=_legend_columns(figure.get_figwidth(), keys))
+
+
+def _legend_columns(width: float, keys: Sequence[Artist]) -> int:
+    longest = max((len(str(key.get_label())) for key in keys), default=1)
+    return max(1, int(width / (0.42 + 0.85 * LETTER * longest)))
 
 
 @style()
@@ -237,7 +206,8 @@ def heat_figure(
     columns, rows = max(len(heat.columns) for heat in maps), max(len(heat.rows) for heat in maps)
     cell = CELL if columns <= MAX_ANNOTATED else CELL / 2
     labels = LETTER * max(len(label) for heat in maps for label in (*heat.rows, *heat.columns))
-    width = max(per_row * (cell * columns + labels + 0.3) + 0.9, 3.5)
+    per_row = max(1, min(per_row, int((PAGE - 0.9) / (cell * columns + labels + 0.3))))
+    width = COLUMN if per_row * (cell * columns + labels + 0.3) + 0.9 <= COLUMN else PAGE
     lines = [line for note in notes for line in textwrap.wrap(spelled(note), int(width / 0.06))]
     height = max(math.ceil(len(maps) / per_row) * (cell * rows + labels + 0.4), 2.0) + 0.15 * len(lines)
     figure, axes = _axes(len(maps), per_row, width, height)
@@ -246,8 +216,8 @@ def heat_figure(
         ax.set(xlabel=axis_label, ylabel=axis_label)
     over = any(np.nanmax(heat.values, initial=0.0) > vmax for heat in maps)
     figure.colorbar(axes[0].images[0], ax=axes, extend="max" if over else "neither")
-    figure.suptitle(spelled(measure), x=0.01, ha="left", fontsize=8.5)
-    figure.supxlabel("\n".join(lines), fontsize=7)
+    figure.suptitle(spelled(measure), x=0.01, ha="left", fontsize="medium")
+    figure.supxlabel("\n".join(lines), fontsize="small")
     return figure
 
 
@@ -266,8 +236,10 @@ def _axes(count: int, per_row: int, width: float, height: float) -> tuple[Figure
 def _draw_lines(axes: Axes, panel: LinePanel) -> None:
     for line in panel.lines:
         if line.band is not None:
-            axes.fill_between(line.x, *line.band, color=line.colour, alpha=0.16, linewidth=0)
-        max_marked = MAX_MARKED if panel.integer_x else 1  # a single point is invisible without a marker
+            axes.fill_between(line.x, *line.band, color=line.colour, alpha=BAND_OPACITY, linewidth=0)
+        max_marked = (
+            MAX_MARKED if panel.integer_x or panel.x_ticks else 1
+        )  # a single point is invisible without a marker
         marker = "o" if len(line.x) <= max_marked or line.style == "none" else None
         axes.plot(line.x, line.y, color=line.colour, linewidth=line.width, linestyle=line.style, marker=marker)
     if panel.integer_x:
@@ -277,6 +249,8 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
             set_scale("log", base=2 if axis is axes.xaxis else 10)
             axis.set_major_formatter("{x:g}")
             axis.set_minor_formatter(NullFormatter())
+    if panel.x_ticks:
+        axes.set_xticks(panel.x_ticks[:: math.ceil(len(panel.x_ticks) / MAX_TICKS)])
     axes.set_ylim(*panel.ylim)
     low, high = axes.get_ylim()
     strip = HISTOGRAM_HEIGHT * (high - low)
@@ -300,4 +274,4 @@ def _draw_heat(axes: Axes, heat: HeatMap, vmax: float) -> None:
             if np.isfinite(value) and value != 0:
                 text = f"{value:.{2 if vmax >= 0.1 else 3}f}"
                 colour = "white" if value > WHITE_TEXT_ABOVE * vmax else "#333333"
-                axes.text(column, row, text, ha="center", va="center", fontsize=6.5, color=colour)
+                axes.text(column, row, text, ha="center", va="center", fontsize="small", color=colour)

@@ -10,7 +10,8 @@ from actbench.activations.arguments import with_required_index
 from actbench.activations.describe import Graph, graph_with_derivative
 from actbench.activations.notation import name_and_options, with_plain_name
 from actbench.config.placement import as_label, short_name
-from actbench.report.figures.drawing import Line, LinePanel, colours, figure_format, line_figure, save
+from actbench.report.figures.colours import colours
+from actbench.report.figures.drawing import Line, LinePanel, figure_format, line_figure, save
 
 # Lines take these in turn: a RAF starts as GELU, and as a solid line would hide it.
 STYLES: tuple[Literal["-", "--", ":"], ...] = ("-", "--", ":")

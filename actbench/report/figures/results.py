@@ -17,20 +17,11 @@ from actbench.analysis.aggregates import TaskScores, performance_profile
 from actbench.analysis.cohorts import Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison
 from actbench.analysis.findings import Finding
-from actbench.analysis.speedups import Axis, Curve, LossKind, Resource, Speedup, curves_of, logged_losses, smoothed
+from actbench.analysis.speedups import Curve, LossKind, Resource, Speedup, curves_of, logged_losses, smoothed
 from actbench.analysis.verdicts import SIGNIFICANT
 from actbench.errors import BadInput, Problem
-from actbench.report.figures.drawing import (
-    MUTED,
-    Line,
-    LinePanel,
-    colours,
-    line_figure,
-    mean_line,
-    save,
-    style,
-    variant_colours,
-)
+from actbench.report.figures.colours import MUTED, colours, variant_colours
+from actbench.report.figures.drawing import COLUMN, PAGE, Line, LinePanel, line_figure, mean_line, save, style
 from actbench.report.numbers import scale_of, significant
 from actbench.report.spelling import spelled
 from actbench.store import Run
@@ -39,6 +30,7 @@ from actbench.store.rows import Row
 MAX_AXIS_RATIO = 3.0  # an axis reaches at most this many times as far as the median interval
 SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # so that tiny differences look tiny
 SKIPPED_FRACTION = 0.2  # the start of training is not drawn: the initial drop would dwarf all differences
+MAX_LABEL = 14  # characters beside a row of a figure that is one column wide
 MAX_POINTS = 300  # per line of the interactive chart
 MIN_CURVE_POINTS = 6  # a line through fewer validations would show a course that nobody has measured
 MAX_BANDS = 6  # more would hide each other, and the lines
@@ -86,16 +78,15 @@ def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, 
     with style():
         rows = [len(group) for group in panels]
         longest = max(len(comparison.variant.label) + len(comparison.against or "") for comparison in comparisons)
-        size = (4.4 + 0.07 * max(0, longest - 12), 0.5 + 0.45 * len(panels) + 0.25 * sum(rows))
+        size = (_width_for(longest), 0.3 + 0.45 * len(panels) + 0.2 * sum(rows))
         figure = Figure(figsize=size, layout="constrained")
         axes = figure.subplots(len(panels), 1, squeeze=False, gridspec_kw={"height_ratios": [n + 0.4 for n in rows]})
         for ax, group in zip(axes[:, 0], panels, strict=True):
             cohort = group[0].cohort
             _draw_intervals(ax, _dots(group), colour_of, SHORTEST_AXIS[scale_of(cohort.task).unit])
-            ax.set_title(" ".join(cohort.title))
-        better = "points; right is better" if comparisons[0].cohort.task else "nats per token; left is better"
-        measure = "score" if comparisons[0].cohort.task else "loss"
-        axes[-1, 0].set_xlabel(f"{measure} minus the baseline's, in {better}")
+            ax.set_title(" ".join(cohort.title), wrap=True)
+        is_score = comparisons[0].cohort.task
+        axes[-1, 0].set_xlabel("Δ score (points); right is better" if is_score else "Δ loss (nats); left is better")
     save(figure, path)
 
 
@@ -103,11 +94,15 @@ def plot_dots(dots: Sequence[Dot], x_label: str, path: Path) -> None:
     """Draws one panel of differences, in the given order."""
     with style():
         longest = max(len(dot.label) for dot in dots)
-        figure = Figure(figsize=(5.0 + 0.07 * longest, 0.8 + 0.25 * len(dots)), layout="constrained")
+        figure = Figure(figsize=(_width_for(longest), 0.7 + 0.2 * len(dots)), layout="constrained")
         axes = figure.subplots()
         _draw_intervals(axes, dots, colours((dot.label, dot.label) for dot in dots), SHORTEST_AXIS["nats"])
-        axes.set_xlabel(spelled(x_label))
+        axes.set_xlabel(spelled(x_label), wrap=True)
     save(figure, path)
+
+
+def _width_for(label_length: int) -> float:
+    return COLUMN if label_length <= MAX_LABEL else PAGE
 
 
 def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
@@ -123,7 +118,7 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
 
 
 def _draw_intervals(axes: Axes, dots: Sequence[Dot], colour_of: Mapping[str, str], shortest: float) -> None:
-    """Draws differences with error bars. An interval far wider than the others runs off the axis."""
+    """Draws differences with error bars. An interval far wider than the others ends in an arrow at the edge."""
     extents = [max(map(abs, dot.interval)) for dot in dots if any(dot.interval)] or [0.0]
     farthest_dot = max(abs(dot.mean) for dot in dots)
     farthest_bar = min(max(extents), MAX_AXIS_RATIO * median(extents))
@@ -133,10 +128,13 @@ def _draw_intervals(axes: Axes, dots: Sequence[Dot], colour_of: Mapping[str, str
         colour, errors = colour_of[label], [[mean - low], [high - mean]]
         fill = colour if filled else "white"
         axes.errorbar(mean, y, xerr=errors, color=colour, marker="o", markersize=5.5, capsize=2.5, markerfacecolor=fill)
-        axes.text(1.02, y, spelled(text), transform=axes.get_yaxis_transform(), va="center", fontsize=8.5)
-    axes.set_yticks(range(len(dots)), [spelled(dot.label) for dot in dots], fontsize=9)
+        for end, edge, arrow in ((-low, -limit, "<"), (high, limit, ">")):
+            if end > limit:
+                axes.plot(edge, y, arrow, color=colour, markersize=5, clip_on=False)
+        axes.text(1.04, y, spelled(text), transform=axes.get_yaxis_transform(), va="center", fontsize="small")
+    axes.set_yticks(range(len(dots)), [spelled(dot.label) for dot in dots], fontsize="medium")
     axes.set(xlim=(-limit, limit), ylim=(len(dots) - 0.4, -0.6))
-    axes.locator_params(axis="x", nbins=5)
+    axes.locator_params(axis="x", nbins=3)
     axes.grid(visible=False, axis="y")
 
 
@@ -152,7 +150,7 @@ def plot_profiles(variants: Sequence[TaskScores], baseline: str, colour_of: Mapp
     x = np.linspace(values.min() - margin, values.max() + margin, 201)
     lines = [Line(label, colour_of[label], x, *performance_profile(gain, x)) for label, gain in gains.items()]
     lines.append(Line(baseline, MUTED, np.zeros(2), np.array([0.0, 1.0]), width=0.9))
-    x_label = f"gain τ over {baseline} at the same seed and task (points)"
+    x_label = f"gain τ over {baseline} (points)"
     save(line_figure([LinePanel("", x_label, "share of gains above τ", lines)]), path)
 
 
@@ -161,34 +159,39 @@ def _validate_often(logs: Iterable[Rows]) -> bool:
     return any(len(logged_losses(rows, "validation", "step").loss) >= MIN_CURVE_POINTS for rows in logs)
 
 
-def plot_curves(runs: Sequence[Run], path: Path) -> None:
-    """Draws the runs' validation losses, thick, and training losses, thin, against tokens and against time.
+def plot_curves(
+    runs: Sequence[Run],
+    path: Path,
+    against: Sequence[Resource] = ("tokens", "seconds"),
+    chosen: Sequence[str] = (),
+    colour_of: Mapping[str, str] | None = None,
+) -> None:
+    """Draws the runs' validation losses, thick, and training losses, thin, in a panel for each cost in `against`.
 
     If the runs validate only a few times, the training losses are the thick lines, and the validations are dots.
     Seeds of one activation share a colour; where there are several, their mean is drawn in a band from the lowest to
-    the highest. A single run's training losses are drawn as logged, too. Raises BadInput for runs that are not
-    pre-trainings or have logged nothing.
+    the highest. A single run's training losses are drawn as logged, too. For `chosen`, see `cohorts`. Raises BadInput
+    for runs that are not pre-trainings or have logged nothing.
     """
     logs = {run.id: run.metrics() for run in runs}
     problems = [_why_not_drawable(run, logs[run.id]) for run in runs]
     if any(problems):
         raise BadInput(filter(None, problems))
-    variants = named_variants(cohorts(runs))
-    colour_of = variant_colours(variants.items())
+    variants = named_variants(cohorts(runs, chosen))
+    colour_of = {**variant_colours(variants.items()), **(colour_of or {})}
     as_dots = not _validate_often(logs.values())
     panels = []
-    for spent in ("tokens", "seconds"):
+    for spent in against:
         lines = []
         for name, variant in variants.items():
             of_variant = (*variant.runs.values(), *variant.repeats)
-            # A mean ends with its shortest run, so unfinished runs have lines of their own.
-            finished = [logs[run.id] for run in of_variant if run.manifest]
+            finished = [run for run in of_variant if run.manifest]
             unfinished = [run for run in of_variant if not run.manifest]
             if finished:
-                lines += _lines(name, colour_of[name], finished, spent, as_dots)
+                lines += _lines(name, colour_of[name], finished, logs, spent, as_dots)
             for run in unfinished:
                 label = f"{name} (seed {run.seed}, {run.status})"
-                for line in _lines(label, colour_of[name], [logs[run.id]], spent, as_dots):
+                for line in _lines(label, colour_of[name], [run], logs, spent, as_dots):
                     lines.append(line if line.label == VALIDATED else replace(line, style="--"))
         panels.append(_panel("", spent, sorted(lines, key=lambda line: line.label in KINDS)))
     save(line_figure(panels), path)
@@ -210,7 +213,7 @@ def plot_differences_over_training(comparisons: Sequence[Comparison], colour_of:
     end = max(line.x.max(initial=0.0) for line in lines)
     zero = Line("", MUTED, np.array([0.0, end]), np.zeros(2), width=0.9)
     panel = _panel("", "tokens", [zero, *lines, *dots])
-    save(line_figure([replace(panel, y_label="difference in loss (nats per token)")]), path)
+    save(line_figure([replace(panel, y_label="Δ loss (nats)")]), path)
 
 
 def _paired_curves(comparison: Comparison, kind: LossKind) -> list[Curve]:
@@ -300,13 +303,20 @@ def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
     return None
 
 
-def _lines(name: str, colour: str, runs: Sequence[Rows], spent: Axis, as_dots: bool) -> list[Line]:
-    """The losses of a variant's runs, each given by its logged rows. The validations may be drawn `as_dots`."""
-    training = [logged_losses(rows, "train", spent) for rows in runs]
-    validation = [logged_losses(rows, "validation", spent) for rows in runs]
+def _lines(
+    label: str, colour: str, runs: Sequence[Run], logs: Mapping[str, Rows], spent: Resource, as_dots: bool
+) -> list[Line]:
+    """The losses of a variant's runs, whose logged rows are in `logs`. The validations may be drawn `as_dots`."""
+
+    def logged(run: Run, kind: LossKind) -> Curve:
+        if spent != "flops":
+            return logged_losses(logs[run.id], kind, spent)
+        tokens, loss = logged_losses(logs[run.id], kind, "tokens")
+        return Curve(tokens * float(run.info["model"]["flops_per_token"]), loss)
+
+    training = [logged(run, "train") for run in runs]
     averaged = [Curve(curve.spent, smoothed(curve.loss)) for curve in training]
-    validated = [curve for curve in validation if len(curve.spent)]
-    label = name if len(runs) == 1 else f"{name} ({len(runs)} runs)"
+    validated = [curve for run in runs if len((curve := logged(run, "validation")).spent)]
     if as_dots:
         lines = [mean_curve(label, colour, averaged), _validation_dots(colour, validated)]
     else:
@@ -319,21 +329,22 @@ def _lines(name: str, colour: str, runs: Sequence[Rows], spent: Axis, as_dots: b
 def mean_curve(
     label: str, colour: str, curves: Sequence[Curve], width: float = 1.5, skipped: float = SKIPPED_FRACTION
 ) -> Line:
-    """The mean of a variant's seeds, over the range that all of them cover, without its `skipped` first part."""
+    """The mean of a variant's seeds, without its `skipped` first part.
+
+    Seeds take different times. So they are averaged at equal fractions of their training, and the line ends at their
+    mean time with their mean final loss.
+    """
     if not curves:
         return Line(label, colour, np.empty(0), np.empty(0))
-    start, end = max(curve.spent[0] for curve in curves), min(curve.spent[-1] for curve in curves)
-    grid = np.unique(np.concatenate([curve.spent for curve in curves]))
-    if start <= end:
-        grid = grid[(grid >= max(start, skipped * end)) & (grid <= end)]
-    else:  # runs that logged one loss each may have no time in common: their mean is then a point
-        grid = grid.mean(keepdims=True)
-    losses = np.stack([np.interp(grid, curve.spent, curve.loss) for curve in curves])
-    return mean_line(label, colour, grid, losses, width)
+    fractions = [curve.spent / curve.spent[-1] for curve in curves]
+    grid = np.unique(np.concatenate(fractions))
+    grid = grid[grid >= max(skipped, *(each[0] for each in fractions))]
+    losses = np.stack([np.interp(grid, each, curve.loss) for each, curve in zip(fractions, curves, strict=True)])
+    return mean_line(label, colour, grid * fmean(curve.spent[-1] for curve in curves), losses, width)
 
 
 def _panel(title: str, spent: str, lines: Sequence[Line]) -> LinePanel:
     """A panel of losses. The x axis uses the largest unit in which its maximum is at least 3."""
     longest = max((float(line.x[-1]) for line in lines if len(line.x)), default=1.0)
     unit, name = next((unit, name) for unit, name in UNITS[spent] if longest >= 3 * unit or unit == 1)
-    return LinePanel(title, name, "loss (nats per token)", [replace(line, x=line.x / unit) for line in lines])
+    return LinePanel(title, name, "loss (nats)", [replace(line, x=line.x / unit) for line in lines])

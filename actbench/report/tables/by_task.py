@@ -15,14 +15,12 @@ from dataclasses import asdict, dataclass, field, replace
 
 from actbench.analysis.aggregates import how_counted
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import ONE_CHECKPOINT, Comparison, Family, results
-from actbench.analysis.findings import Finding, Question, compare
-from actbench.analysis.observations import observed
-from actbench.analysis.quantities import BETTER, METRICS
+from actbench.analysis.comparisons import Comparison, Family, control_finding, results
+from actbench.analysis.findings import Finding
+from actbench.analysis.quantities import BETTER
 from actbench.analysis.statistics import Difference, spread
 from actbench.analysis.suites import GLUE, Suite, SuiteVariant, with_controls
 from actbench.analysis.task_means import Results, seed_means, task_means
-from actbench.analysis.verdicts import Policy
 from actbench.messages import CONSTANT
 from actbench.report.caveats import draw_notes
 from actbench.report.findings import no_verdict_notes
@@ -84,7 +82,7 @@ def suite_tables(family: Family) -> list[Table]:
         tested = suite if len(suite.tasks) > 1 else first
         comparisons = [each for each in family.with_derived if each.cohort is tested]
         of_tasks = [each for each in family.with_derived if each.cohort in suite.parts.values()]
-        rows = _rows(suite, controls, comparisons, family.margin)
+        rows = _rows(suite, controls, comparisons, family)
         wording = WORDINGS[suite.quantity]
         where = f"{suite.model} on {suite.heading}" if suite.heading else suite.name
         table = task_table(_name(suite), f"{where}: {wording.title}", _headings(suite), rows, wording.scale)
@@ -138,7 +136,7 @@ def _row_of(label: str, variant: SuiteVariant, suite: Suite) -> TaskRow:
     return TaskRow(label, variant.results, runs=variant.ids, marks=marks)
 
 
-def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison], margin: float) -> list[TaskRow]:
+def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison], family: Family) -> list[TaskRow]:
     """The baseline, the other activations, and then the controls."""
     usual = {comparison.variant.label: comparison for comparison in comparisons if not comparison.stated}
     baseline, rows = None, []
@@ -156,15 +154,7 @@ def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Compari
         row = _row_of(control.model, variant, suite)
         if len(suite.tasks) == 1:  # the other rows then have its headline score
             row = replace(row, results={task: results(variant.parts[task], suite.quantity) for task in suite.tasks})
-        if baseline and set(suite.tasks) <= set(control.tasks):
-            question = Question(row.label, baseline.label, obstacle=ONE_CHECKPOINT if control.from_checkpoint else None)
-            observations = []
-            for side in (row, baseline):
-                on_tasks = {task: side.results.get(task, {}) for task in suite.tasks}
-                observations += observed(side.label, on_tasks, METRICS[suite.quantity])
-            (finding,) = compare(observations, [question], Policy(margin=margin))
-            row = replace(row, finding=finding)
-        rows.append(row)
+        rows.append(replace(row, finding=control_finding(family, suite, control)))
     return rows
 
 

@@ -8,7 +8,7 @@ from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.labels import label
-from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups
+from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups, losses_at_equal_time
 from actbench.errors import BadInput
 from actbench.report.caveats import machine_caveats
 from actbench.report.numbers import LOSS, MeanSd, count, duration, fixed, join, mean_sd, plural, with_interval
@@ -22,6 +22,10 @@ COST = (
     "They were measured during the runs, which may have shared the machine, so they do not show which activation is "
     "faster; actbench bench measures that. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs "
     "count matrix products alone."
+)
+EQUAL_TIME = (
+    "Equal time is the training time of the model's fastest activation. A slower one is then in the middle of its "
+    "schedule, and its validation loss is interpolated. For a verdict at equal time, train with budget.minutes."
 )
 NOT_LOGGED = (
     "No loss logged yet: one run of the pair had none at equal cost, so the pair is left out of that difference."
@@ -40,9 +44,15 @@ UNBOUNDED = (
 def cost_table(family: Family) -> Table:
     """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
     rows = []
-    for comparison in family.pretraining:
-        cohort = comparison.cohort
-        rows.append(_cost_row(comparison, cohort.find_variant(family.baseline_of(cohort))))
+    for cohort, comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort).items():
+        try:
+            seconds, losses = losses_at_equal_time(cohort)
+        except BadInput:  # a damaged log, which the table of speed-ups names
+            seconds, losses = 0.0, {}
+        for comparison in comparisons:
+            at_equal_time = {"seconds": seconds, "validation_loss": losses.get(comparison.variant)}
+            row = _cost_row(comparison, cohort.find_variant(family.baseline_of(cohort)))
+            rows.append({**row, "at_equal_time": at_equal_time})
     columns = [
         MODEL,
         ACTIVATION,
@@ -52,8 +62,9 @@ def cost_table(family: Family) -> Table:
         number(f"memory × {family.baseline}", "memory_ratio", fixed(3)),
         number("FLOPs per token", "flops_per_token", count),
         number("time per run", "seconds.mean", duration),
+        number("loss at equal time", "at_equal_time.validation_loss", fixed(LOSS.digits)),
     ]
-    return Table.of("cost", "Speed and memory of pre-training", columns, rows, [COST])
+    return Table.of("cost", "Speed and memory of pre-training", columns, rows, [COST, EQUAL_TIME])
 
 
 def _cost_row(comparison: Comparison, baseline: Variant | None) -> dict[str, object]:

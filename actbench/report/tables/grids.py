@@ -7,6 +7,7 @@ from statistics import fmean
 
 from actbench.analysis.cohorts import Cohort, cohorts, setup
 from actbench.analysis.comparisons import Family
+from actbench.analysis.tuning import RATE
 from actbench.report.numbers import LOSS, SCORE, fixed, join, value_range
 from actbench.report.tables.scores import ACTIVATION, MODEL, TASK, row_of
 from actbench.report.tables.table import Table, number, text, value_at
@@ -18,9 +19,8 @@ def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compa
 
     The runs that are `compared` tell which values were used, since those may lie between the grid's.
     """
-    ranked = [sorted(runs, key=lambda run: (_loss(run) is None, _loss(run))) for runs in grids]
-    by_best = {runs[0]: runs for runs in ranked}
-    rows, at_edge = [], []
+    by_best = _by_best(grids)
+    rows = []
     for cohort in cohorts(by_best, keys):
         used = _values_used(cohort, compared, keys)
         for variant in cohort.variants:
@@ -35,16 +35,32 @@ def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compa
                     "_points": ", ".join(_describe(run, keys) for run in runs),
                 }
             )
-            if any(_best_is_at_edge(runs, key) for key in keys):
-                at_edge.append(variant.label)
     notes = ["The best comes first. These runs use a separate seed and are not part of any comparison."]
-    if at_edge:
-        notes.append(
-            f"The best of {join(dict.fromkeys(at_edge))} is at the end of the grid: a wider grid may do better."
-        )
+    notes += edge_notes(grids, keys)
     tried = text(f"{' '.join(keys)}: validation loss", "_points")
     title = f"Values of {', '.join(keys)} tried for each activation, and the loss on held-out text"
     return Table.of("tried", title, [MODEL, ACTIVATION, text("used"), tried], rows, notes, detail=True)
+
+
+def edge_notes(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> list[str]:
+    """A sentence for each model and key whose best value is the lowest or the highest that was tried."""
+    by_best = _by_best(grids)
+    notes = []
+    for cohort in cohorts(by_best, keys):
+        for key in keys:
+            at_edge = [each for each in cohort.variants if _best_is_at_edge(by_best[each.first], key)]
+            named = join(f"{each.label} ({value_at(each.first.info['recipe'], key)})" for each in at_edge)
+            if at_edge:
+                remedy = "extend_grid: true" if key == RATE and len(keys) == 1 else "a wider grid"
+                where = f"In {cohort.name}, the best {key} is at the edge of the grid"
+                notes.append(f"{where} for {named}: {remedy} may find a better one.")
+    return notes
+
+
+def _by_best(grids: Sequence[Sequence[Run]]) -> dict[Run, list[Run]]:
+    """Each grid's runs from the best to the worst, by the best."""
+    ranked = [sorted(runs, key=lambda run: (_loss(run) is None, _loss(run))) for runs in grids]
+    return {runs[0]: runs for runs in ranked}
 
 
 def _values_used(tuned: Cohort, compared: Sequence[Cohort], keys: Sequence[str]) -> dict[str, str]:
@@ -76,10 +92,10 @@ def _describe(run: Run, keys: Sequence[str]) -> str:
 
 
 def _best_is_at_edge(runs: Sequence[Run], key: str) -> bool:
-    """Whether the first run has the lowest or the highest of three or more numbers."""
+    """Whether the first run has the lowest or the highest of several numbers."""
     values = [value_at(run.info["recipe"], key) for run in runs]
     numbers = {value for value in values if isinstance(value, int | float)}
-    return len(numbers) > 2 and values[0] in (min(numbers), max(numbers))
+    return len(numbers) > 1 and values[0] in (min(numbers), max(numbers))
 
 
 def grid_table(family: Family) -> Table:

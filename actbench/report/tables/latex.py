@@ -2,21 +2,24 @@
 
 import math
 import re
+import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from pylatexenc.latexencode import unicode_to_latex
+
 from actbench.errors import plain
+from actbench.report.numbers import Bold
 from actbench.report.spelling import spelled
 from actbench.report.tables.layout import Cells, Panel, Row, headed_once, panels
 
 # In type of 8 points: the characters in a line of 4.8 inches and in a column of 3.25, and the lines of a short page.
 PAGE_WIDTH, COLUMN_WIDTH, PAGE_LINES = 86, 54, 46
-GREEK = "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi pi rho sigma tau phi chi psi omega"
-# Characters that are commands in LaTeX, and some that the fonts of pdfTeX lack.
-ESCAPES: dict[str, str | int | None] = {
+MAX_GROUPED = 11  # columns side by side in a table whose columns are in groups
+# The signs that our own tables use. pylatexenc knows the others.
+ESCAPES = {
     "\\": r"\textbackslash{}",
     **{character: f"\\{character}" for character in "{}$&#%_"},
-    **{letter: f"$\\{name}$" for letter, name in zip("αβγδεζηθικλμνξπρστφχψω", GREEK.split(), strict=True)},
     "~": r"\textasciitilde{}",
     "^": r"\textasciicircum{}",
     "<": r"\textless{}",
@@ -29,11 +32,13 @@ ESCAPES: dict[str, str | int | None] = {
     "\N{PLUS-MINUS SIGN}": r"$\pm$",
     "\N{MULTIPLICATION SIGN}": r"$\times$",
     "\N{SUPERSCRIPT TWO}": "$^2$",
-    "\N{LESS-THAN OR EQUAL TO}": r"$\leq$",
     "\N{GREEK CAPITAL LETTER DELTA}": r"$\Delta$",
+    "\N{GREEK SMALL LETTER BETA}": r"$\beta$",
     "\N{RIGHTWARDS ARROW}": r"$\rightarrow$",
     "\N{REPLACEMENT CHARACTER}": "?",
 }
+NEEDS_T1 = re.compile(r"\\(guil\w+|quote\w+base|k|DH|TH|DJ|NG|dh|th|dj|ng)\b")  # LaTeX's default encoding lacks these
+DOES_NOT_COMPILE = "ɛΐϒ♭♮♯⊏⊐⟿"  # as pylatexenc writes them
 PACKAGES = r"% \usepackage{booktabs,graphicx}"
 # Letters differ in width and so do pages, so a tabular that is still too wide is scaled down. That takes graphicx; a
 # document without it gets the tabular as it is.
@@ -55,8 +60,44 @@ def latex_table(
     spelled_rows = [list(map(spelled, cells)) for cells in rows]
     layout = panels(list(map(spelled, headers)), spelled_rows, PAGE_WIDTH, numeric)
     is_wide = any(panel.width > COLUMN_WIDTH for panel in layout)
-    environment = "table*" if is_wide else "table"  # the same in a document of one column
     blocks = [_tabular(panel, page) for panel in layout for page in _rows_by_page(panel)]
+    return _with_caption(name, title, blocks, notes, is_wide=is_wide)
+
+
+def grouped_table(
+    name: str,
+    title: str,
+    groups: Sequence[tuple[str, int]],
+    headers: Cells,
+    rows: Sequence[Cells],
+    notes: Sequence[str],
+) -> str:
+    """As `latex_table`, for columns in groups, each given by its heading and its size. The first names the rows."""
+    _, *others = groups
+    side_by_side: list[list[tuple[str, range]]] = []
+    start = 1
+    for heading, size in others:
+        if not side_by_side or sum(len(columns) for _, columns in side_by_side[-1]) + size > MAX_GROUPED:
+            side_by_side.append([])
+        side_by_side[-1].append((heading, range(start, start + size)))
+        start += size
+    blocks = []
+    for of_block in side_by_side:
+        spans, rules, shown = [""], "", [0]
+        for heading, columns in of_block:
+            spans.append(rf"\multicolumn{{{len(columns)}}}{{c}}{{{latex(heading)}}}")
+            rules += rf"\cmidrule(l){{{len(shown) + 1}-{len(shown) + len(columns)}}}"
+            shown += columns
+        lines = [_line([cells[i] if i else spelled(cells[i]) for i in shown]) for cells in (headers, *rows)]
+        for first in range(1, len(lines), PAGE_LINES):
+            page = lines[first : first + PAGE_LINES]
+            head = [" & ".join(spans) + r" \\", rules, lines[0]]
+            blocks.append(Block(_ruled("l" + "r" * (len(shown) - 1), head, page), len(page) + 4))
+    return _with_caption(name, title, blocks, notes, is_wide=True)
+
+
+def _with_caption(name: str, title: str, blocks: list[Block], notes: Sequence[str], *, is_wide: bool) -> str:
+    environment = "table*" if is_wide else "table"  # the same in a document of one column
     for note in notes:
         height = math.ceil(len(note) / (PAGE_WIDTH if is_wide else COLUMN_WIDTH))
         blocks.append(Block([rf"\par\smallskip\raggedright {latex(spelled(note))}"], height))
@@ -75,8 +116,23 @@ def latex_table(
 
 def latex(text: str) -> str:
     """Escapes text for LaTeX and puts it on one line."""
-    escaped = plain(" ".join(text.split())).translate(str.maketrans(ESCAPES))
+    escaped = "".join(map(_escaped, unicodedata.normalize("NFC", plain(" ".join(text.split())))))
     return re.sub(r"(?<![\w-])d\\_z(?![\w\\])", "$d_z$", escaped)  # the effect size
+
+
+def _escaped(character: str) -> str:
+    """A character that the document cannot set, for want of a package or a font, is shown by its code point."""
+    if character.isascii() or character in ESCAPES:
+        return ESCAPES.get(character, character)
+    code_point = f"[U+{ord(character):04X}]"
+    code = unicode_to_latex(character, unknown_char_policy="keep", unknown_char_warning=False)
+    if not code.isascii() or character in DOES_NOT_COMPILE:  # XeLaTeX and LuaLaTeX read it as it is
+        return rf"{{\ifdefined\Umathchar {character}\else{code_point}\fi}}"
+    if NEEDS_T1.search(code):
+        return rf"{{\fontencoding{{T1}}\selectfont {code}}}"
+    for command in dict.fromkeys(re.findall(r"\\(?!ensuremath)[a-zA-Z]+", code)):
+        code = rf"{{\ifdefined{command}{code}\else{code_point}\fi}}"
+    return code
 
 
 def _rows_by_page(panel: Panel) -> Iterator[list[Row]]:
@@ -104,14 +160,17 @@ def _floats(blocks: Iterable[Block]) -> Iterator[list[str]]:
 
 def _tabular(panel: Panel, rows: Sequence[Row]) -> Block:
     alignment = "".join("r" if is_numeric else "l" for is_numeric in panel.numeric)
-    body = [r"\toprule", *_lines(panel, [panel.head]), r"\midrule", *_lines(panel, rows), r"\bottomrule"]
-    source = [
+    return Block(_ruled(alignment, _lines(panel, [panel.head]), _lines(panel, rows)), panel.height(rows))
+
+
+def _ruled(alignment: str, head: Iterable[str], rows: Iterable[str]) -> list[str]:
+    body = [r"\toprule", *head, r"\midrule", *rows, r"\bottomrule"]
+    return [
         rf"\par\smallskip{SHRINK}",
         rf"\begin{{tabular}}{{@{{}}{alignment}@{{}}}}",
         *(f"  {line}" for line in body),
         r"\end{tabular}}",
     ]
-    return Block(source, panel.height(rows))
 
 
 def _lines(panel: Panel, rows: Sequence[Row]) -> Iterator[str]:
@@ -120,9 +179,15 @@ def _lines(panel: Panel, rows: Sequence[Row]) -> Iterator[str]:
         for line in row.heading:
             yield rf"\multicolumn{{{len(panel.widths)}}}{{@{{}}l@{{}}}}{{\itshape {latex(line)}}} \\"
         for cells in row.lines:
-            yield indent + " & ".join(map(_cell, cells)) + r" \\"
+            yield indent + _line(cells)
+
+
+def _line(cells: Cells) -> str:
+    return " & ".join(map(_cell, cells)) + r" \\"
 
 
 def _cell(text: str) -> str:
+    if isinstance(text, Bold):
+        return rf"\textbf{{{latex(text)}}}"
     # A bracket or star after a line's end would be read as that command's option.
     return "{" + latex(text) + "}" if text.startswith(("[", "*")) else latex(text)

@@ -7,9 +7,12 @@ from typing import Any
 
 from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Family
+from actbench.config.corpus import Corpus
 from actbench.config.schema import GptSection, Recipe
 from actbench.config.section import Section
-from actbench.report.numbers import NOTHING, count, join, value_range
+from actbench.report.declared import declared_by
+from actbench.report.findings import corpus_in_words
+from actbench.report.numbers import NOTHING, count, join, millions, value_range
 from actbench.report.short_runs import tokens_per_parameter
 from actbench.report.tables.table import Column, Row, Table, text
 from actbench.store import Run
@@ -24,7 +27,7 @@ FINETUNING = {  # keys of the settings, with their names for readers
     "epochs": "epochs, at most",
     "patience": "patience (epochs)",
     "lr": "peak learning rate",
-    "activation_lr": "rate of coefficients",
+    "activation_lr": "learning rate of coefficients",
     "warmup_fraction": "warm-up (share of steps)",
     "weight_decay": "weight decay",
     "clip_norm": "gradient clipping",
@@ -35,7 +38,7 @@ FINETUNING = {  # keys of the settings, with their names for readers
 # recipe's fine-tuning is shown wherever it departs from its default, so that a new key cannot be forgotten.
 SHOWN_ELSEWHERE = {
     *("layout", "positions", "dropout", "moe", "experts", "top_k", "sequences", "length", "accumulate", "lr"),
-    *("activation", "activation_overrides", "activation_scale", "tie_embeddings"),
+    *("activation", "activation_overrides", "activation_scale", "tie_embeddings", "init_std"),
 }
 DEPARTURES = {  # the names for readers of keys that do not explain themselves
     "attention_start": "attention at the start",
@@ -46,7 +49,6 @@ DEPARTURES = {  # the names for readers of keys that do not explain themselves
     "ffn_width": "rule for the feed-forward width",
     "head_gelu": "GELU of the head",
     "init_outputs": "initial output projections",
-    "init_std": "initial sd of weights",
     "mask_fraction": "masked (share of tokens)",
     "n_kv_heads": "key/value heads",
     "qk_norm": "norm of queries and keys",
@@ -54,13 +56,19 @@ DEPARTURES = {  # the names for readers of keys that do not explain themselves
 }
 
 
+class Default(str):
+    """A value that is shown only beside another model's that differs from the default."""
+
+
 def setup_tables(family: Family) -> list[Table]:
     """The table of the models and their pre-training, and that of their fine-tuning. Either may have no rows."""
     models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain" or cohort.from_checkpoint]
     tuned = [cohort for cohort in family.cohorts if cohort.measure == "finetune"]
     return [
-        _table("setup", "Set-up: the models and their pre-training", models, _pretraining),
-        replace(_table("setup-finetuning", "Set-up: fine-tuning with AdamW", tuned, _finetuning), detail=True),
+        _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining),
+        replace(
+            _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning), detail=True
+        ),
     ]
 
 
@@ -68,23 +76,32 @@ def _table(name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run
     """A row for each setting and a column for each model. CSV and JSON have a row for each model and activation."""
     cells: dict[str, dict[str, str]] = {}  # by setting and model
     exported: list[Row] = []
+    departing: set[str] = set()  # the settings that have a row
     by_model = grouped(cohorts, lambda cohort: cohort.name)
     for model, of_model in by_model.items():
         labelled: list[tuple[str, Settings]] = []
         for cohort in of_model:
             for variant in cohort.variants:
-                settings = {run.id: read(run) for run in variant.runs.values()}
+                seeds = sorted({run.info.get("finetune_seed", run.seed) for run in variant.runs.values()})
+                settings = {run.id: read(run) | {"seeds": _seeds(seeds)} for run in variant.runs.values()}
                 labelled += [(variant.label, each) for each in settings.values()]
                 exported += _exported_rows(model, variant.label, settings)
         for setting in dict.fromkeys(setting for _, settings in labelled for setting in settings):
+            if any(not isinstance(each.get(setting), Default) for _, each in labelled if setting in each):
+                departing.add(setting)
             cells.setdefault(setting, {})[model] = _cell([(label, each.get(setting)) for label, each in labelled])
     runs = [run.id for cohort in cohorts for run in cohort.runs]
     rows = []
     for setting, of_setting in cells.items():
-        if any(of_setting.values()):
+        if setting in departing and any(of_setting.values()):
             rows.append({"setting": setting, "_cells": of_setting, "runs": runs})
     columns = [text("setting"), *map(_model_column, by_model)]
     return replace(Table.of(name, title, columns, rows), exported=tuple(exported))
+
+
+def _seeds(seeds: Sequence[int]) -> str:
+    is_range = len(seeds) > 2 and seeds[-1] - seeds[0] == len(seeds) - 1
+    return f"{seeds[0]} to {seeds[-1]}" if is_range else ", ".join(map(str, seeds))
 
 
 def _model_column(model: str) -> Column:
@@ -138,13 +155,16 @@ def _pretraining(run: Run) -> Settings:
         **_departures(recipe.batch),
         **_departures(recipe.finetuning),
         "objective": "masked tokens, no next-sentence task" if recipe.model.family == "bert" else "next token",
+        "corpus": _corpus(recipe.corpus),
+        "held out (share of corpus)": recipe.validation.fraction,
         "tokenizer": recipe.tokenizer.file or TOKENIZERS[recipe.tokenizer.kind],
         "starts from": recipe.start and Path(recipe.start.run).name,
         **_optimizer(recipe),
+        **_coefficients(run),
         "batch (sequences)": recipe.batch.sequences,
         "steps": run.summary["steps"],
         "tokens": run.summary["tokens"],
-        "tokens a parameter": length and float(f"{length:.3g}"),
+        "tokens per parameter": length and float(f"{length:.3g}"),
         "precision": run.info["hardware"]["precision"],
     }
 
@@ -153,38 +173,38 @@ def _model(run: Run) -> Settings:
     model = run.recipe.model
     moe = model.moe if isinstance(model, GptSection) else None
     return {
-        "architecture": f"decoder ({model.layout})" if isinstance(model, GptSection) else "encoder (BERT)",
+        "architecture": f"GPT ({model.layout})" if isinstance(model, GptSection) else "BERT",
         "depth (layers)": model.n_layers,
         "width": model.d_model,
         "attention heads": model.n_heads,
         "feed-forward width": run.info["model"].get("d_ff", model.d_ff) if model.has_feed_forward else None,
         "experts": moe and moe.experts,
-        "experts a token": moe and moe.top_k,
+        "experts per token": moe and moe.top_k,
         "positions": "rotary" if model.rotary else "learned",
         "context (tokens)": run.recipe.batch.length,
         "vocabulary": _vocabulary(run),
         "dropout": model.dropout,
-        # LLaMA's are not tied and GPT-2's are, so no default stands for both.
-        "tied embeddings": _in_words(model.tie_embeddings) if isinstance(model, GptSection) else None,
+        "parameters": millions(run.info["model"]["parameters"]),
+        "tied embeddings": _in_words(model.tie_embeddings if isinstance(model, GptSection) else True),
+        "initial sd of weights": float(f"{model.weight_std:.3g}"),
         **_departures(model),
         **(_departures(moe) if moe else {}),
     }
 
 
 def _departures(section: Section) -> Settings:
-    """The section's keys that are not at their defaults, as in {"pooling": "mean (usually cls)"}."""
+    """The section's further keys, as in {"pooling": "mean"}. Those at their defaults are marked."""
     settings: Settings = {}
     for key, field in type(section).model_fields.items():
         value = getattr(section, key)
-        if key in SHOWN_ELSEWHERE or field.is_required() or value == field.default:
-            continue
-        usual = "" if field.default is None else f" (usually {_in_words(field.default)})"
-        settings[DEPARTURES.get(key, _in_words(key))] = _in_words(value) + usual
+        if key not in SHOWN_ELSEWHERE and not field.is_required():
+            words = _in_words(getattr(section, "n_heads", value) if key == "n_kv_heads" and value is None else value)
+            settings[DEPARTURES.get(key, _in_words(key))] = Default(words) if value == field.default else words
     return settings
 
 
 def _in_words(value: object) -> str:
-    if isinstance(value, bool):
+    if isinstance(value, bool) or value is None:
         return "yes" if value else "no"
     return _shown(value).replace("_", " ")
 
@@ -200,17 +220,33 @@ def _optimizer(recipe: Recipe) -> Settings:
     return {
         "optimiser": "Muon and AdamW" if is_muon else "AdamW",
         "peak learning rate": optimizer.lr,
-        "peak rate of Muon": (optimizer.muon_lr or optimizer.lr) if is_muon else None,
+        "peak learning rate of Muon": (optimizer.muon_lr or optimizer.lr) if is_muon else None,
         "momentum of Muon": optimizer.muon_momentum if is_muon else None,
-        "rate of coefficients": optimizer.activation.lr,
-        "their rate multiplier": optimizer.activation.lr_multiplier,
         "betas of AdamW": list(optimizer.betas),
         "weight decay": optimizer.weight_decay,
         "gradient clipping": optimizer.clip_norm or "none",
         "schedule": schedule.kind,
         "warm-up (share of budget)": schedule.warmup_fraction,
-        "final rate (share of peak)": None if schedule.kind == "constant" else schedule.final_fraction,
+        "final learning rate (share of peak)": None if schedule.kind == "constant" else schedule.final_fraction,
     }
+
+
+def _coefficients(run: Run) -> Settings:
+    """How the activation's coefficients learned, if it has any."""
+    optimizer = run.recipe.optimizer
+    settings = optimizer.activation
+    if not run.info["model"]["activation_parameters"]:
+        return {"learning rate of coefficients": None, "schedule of coefficients": None}
+    multiplier = settings.lr_multiplier or declared_by(run).lr_multiplier
+    rate = settings.lr or (float(f"{optimizer.lr * multiplier:.3g}") if multiplier else "as the activation sets it")
+    return {
+        "learning rate of coefficients": "frozen" if settings.frozen else rate,
+        "schedule of coefficients": run.recipe.schedule.kind if settings.schedule == "same" else "constant",
+    }
+
+
+def _corpus(corpus: Corpus) -> str:
+    return "built-in" if corpus.source == "builtin" else corpus_in_words(corpus).removeprefix("the corpus in ")
 
 
 def _finetuning(run: Run) -> Settings:

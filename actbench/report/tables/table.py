@@ -9,13 +9,14 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
+from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
 from actbench.errors import BadInput, Problem, nearest, plain
 from actbench.files import csv_cell
-from actbench.report.numbers import NOTHING, with_equal_digits, with_interval
-from actbench.report.tables.latex import latex_table
+from actbench.report.numbers import NOTHING, Bold, with_equal_digits, with_interval
+from actbench.report.tables.latex import grouped_table, latex_table
 from actbench.report.tables.layout import aligned, bullets, wrapped
 from actbench.store.index import flat
 
@@ -36,13 +37,19 @@ def value_at(row: Mapping[str, Any], key: Key) -> Any:
 class Column:
     """A column: its heading, whether it is aligned right, the key of its values (by default the heading), their format.
 
-    A value of None is shown as a dash.
+    A value of None is shown as a dash. Adjacent columns of one `group` have that as a common heading.
     """
 
     title: str
     numeric: bool
     key: Key
     show: Callable[[Any], str]
+    group: str = ""
+
+    @property
+    def full_title(self) -> str:
+        """Its heading where there is no line for its group's."""
+        return f"{self.group}: {self.title}" if self.group else self.title
 
     def cell(self, row: Mapping[str, Any]) -> str:
         """The row's value as text."""
@@ -117,10 +124,18 @@ class Table:
             formatted.append(Row(cells, exported, tuple(row.get("runs", ()))))
         return cls(title, tuple(columns), tuple(formatted), tuple(notes), name, detail)
 
+    @property
+    def groups(self) -> list[tuple[str, int]]:
+        """The common headings, each with its number of columns; empty if the table has none."""
+        spans = [(group, len(list(columns))) for group, columns in groupby(column.group for column in self.columns)]
+        return spans if any(group for group, _ in spans) else []
+
     def to_text(self, width: int = 120) -> str:
         """The table for a terminal. However narrow that is, nothing is left out."""
         numeric = [column.numeric for column in self.columns]
-        lines = aligned([column.title for column in self.columns], (row.cells for row in self.rows), width, numeric)
+        lines = aligned(
+            [column.full_title for column in self.columns], (row.cells for row in self.rows), width, numeric
+        )
         title, notes = wrapped(plain(self.title), width), bullets(self.notes, width)
         text = _paragraphs(title, notes, lines) if self.notes_first else _paragraphs(title, lines, notes)
         return f"{text}\n{self.followed_by.to_text(width)}" if self.followed_by else text
@@ -132,16 +147,16 @@ class Table:
 
     def to_markdown(self) -> str:
         """The table as GitHub's Markdown, notes beneath it."""
-        headers = [markdown(column.title) for column in self.columns]
+        headers = [markdown(column.full_title) for column in self.columns]
         rules = ["---:" if column.numeric else "---" for column in self.columns]
-        rows = [headers, rules, *(map(markdown, row.cells) for row in self.rows)]
+        rows = [headers, rules, *(map(_markdown_cell, row.cells) for row in self.rows)]
         lines = [f"| {' | '.join(cells)} |" for cells in rows]
         return _paragraphs([f"**{markdown(self.title)}**"], lines, [f"- {markdown(note)}" for note in self.notes])
 
     def to_html(self) -> str:
         """The table for a notebook, notes beneath it."""
         lines = [f"<table><caption>{escape(self.title)}</caption>"]
-        lines.append(f"<tr>{''.join(f'<th>{escape(column.title)}</th>' for column in self.columns)}</tr>")
+        lines.append(f"<tr>{''.join(f'<th>{escape(column.full_title)}</th>' for column in self.columns)}</tr>")
         for row in self.rows:
             lines.append(f"<tr>{''.join(f'<td>{escape(cell)}</td>' for cell in row.cells)}</tr>")
         notes = "".join(f"<li>{escape(note)}</li>" for note in self.notes)
@@ -150,6 +165,10 @@ class Table:
     def to_latex(self) -> str:
         """A floating table that fits a page. It needs booktabs, and graphicx for a narrow page."""
         headers = [column.title for column in self.columns]
+        if self.groups:
+            return grouped_table(
+                self.name, self.title, self.groups, headers, [row.cells for row in self.rows], self.notes
+            )
         numeric = [column.numeric for column in self.columns]
         columns = map(with_equal_digits, zip(*(row.cells for row in self.rows), strict=True))
         return latex_table(self.name, self.title, headers, zip(*columns, strict=True), numeric, self.notes)
@@ -180,6 +199,10 @@ def table_text(path: Path) -> Callable[[Table], str]:
 def markdown(text: str) -> str:
     """Escapes text for Markdown and puts it on one line."""
     return re.sub(r"([\\`*_\[\]<>#|~&$])", r"\\\1", plain(" ".join(text.split())))
+
+
+def _markdown_cell(cell: str) -> str:
+    return f"**{markdown(cell)}**" if isinstance(cell, Bold) else markdown(cell)
 
 
 def _paragraphs(*paragraphs: Iterable[str]) -> str:

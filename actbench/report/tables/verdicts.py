@@ -75,13 +75,13 @@ def verdicts_table(
     worth: Mapping[Comparison, Worth],
     *,
     is_last: bool = True,
-    note: str = "",
+    last_notes: Sequence[str] = (),
     evidence: Table | None = None,
 ) -> Table:
     """A row for each paired difference, followed by the tables of tasks and claims. `not_begun` runs are missing.
 
-    Only the last tables of a study say that a lead may be a head start, and they say it once. The study's `note`
-    goes to the last of them, and so stays on the screen. Only the table of our own `evidence` follows that.
+    Only the last tables of a study say that a lead may be a head start, and they say it once. The `last_notes`
+    go to the last of them, and so stay on the screen. Only the table of our own `evidence` follows that.
     """
     differences = verdict_rows(family)
     notes = length_notes(family.all, with_limit=is_last and not any(claim.has_one_length for claim in claims))
@@ -103,8 +103,8 @@ def verdicts_table(
         claims = [replace(claim, courses=()) for claim in claims]
     tables = [differences, *suite_tables(family), claims_table(claims, is_last=is_last)]
     tables = [table for table in tables if table.rows]
-    if note and tables:
-        tables[-1] = replace(tables[-1], notes=(note, *tables[-1].notes))
+    if tables:
+        tables[-1] = replace(tables[-1], notes=(*last_notes, *tables[-1].notes))
     if evidence and evidence.rows:
         tables.append(evidence)
     return _chained(*tables) if tables else differences

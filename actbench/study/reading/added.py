@@ -4,13 +4,9 @@ A study may name its activations in a recipe, in any axis, or in experiments of 
 Instead, each run of the baseline is repeated with the new function, which gives it the same seeds, grid and follow-ups.
 """
 
-import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import NamedTuple
-
-from pydantic import TypeAdapter, ValidationError
 
 from actbench.analysis.cohorts import TUNE, grouped
 from actbench.analysis.comparisons import PlannedComparison
@@ -21,12 +17,9 @@ from actbench.config.placement import activation_in_label, activation_spec, as_l
 from actbench.config.reading.activation_names import ACTIVATION
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.messages import log
-from actbench.store.atomic import write_json
 from actbench.study.follow_ups import expected_runs
 from actbench.study.reading.jobs import Draft, Job
 from actbench.study.schema import Study
-
-RECORD = "added.json"  # in the study's folder: what --add was given, by the label of its runs
 
 
 class Written(NamedTuple):
@@ -58,29 +51,6 @@ def add_activation(text: str, study: Study, runs: Sequence[Written]) -> tuple[St
     if not jobs:
         log.warning(f"{place} has no effect: the study has that activation already")
     return study.model_copy(update={"comparisons": tuple(dict.fromkeys(comparisons))}), jobs
-
-
-def record_added(added: Mapping[str, str], folder: Path) -> None:
-    """Notes the added activations in the study's folder, beside those of earlier commands."""
-    if added:
-        folder.mkdir(parents=True, exist_ok=True)
-        write_json(folder / RECORD, {**_recorded(folder), **added})
-
-
-def warn_of_left_out(jobs: Sequence[Job], folder: Path) -> None:
-    """Warns of each activation that an earlier command added to the study, and that the jobs lack."""
-    for label, text in _recorded(folder).items():
-        if all(label_of(job.recipe) != label for job in jobs):
-            hint = f"give --add {shlex.quote(text)} again, or remove it from {folder / RECORD}"
-            log.warning(f"{label} was added to this study, and is now left out ({hint})")
-
-
-def _recorded(folder: Path) -> dict[str, str]:
-    """The record serves only a warning, so a damaged one counts as none."""
-    try:
-        return TypeAdapter(dict[str, str]).validate_json((folder / RECORD).read_bytes())
-    except (OSError, ValidationError):
-        return {}
 
 
 def _models_without_controls(runs: Sequence[Written]) -> list[list[Written]]:

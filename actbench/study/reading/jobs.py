@@ -2,7 +2,9 @@
 
 from dataclasses import dataclass, replace
 
+from actbench.activations import has_coefficients
 from actbench.config import Recipe
+from actbench.config.placement import placement
 from actbench.config.reading.resolve import Source, merge, override_source, recipe_from
 from actbench.study.follow_ups import FollowUp
 from actbench.study.schema import Experiment
@@ -43,5 +45,16 @@ class Draft:
         experiment = self.experiment
         resolve = checkpoint_recipe if experiment.recipe.startswith(PREFIX) else recipe_from
         first, *others = map(resolve, self.points)
+        if any(_coefficient_settings(other) != _coefficient_settings(first) for other in others) and not _learns(first):
+            others = [other for other in others if _coefficient_settings(other) == _coefficient_settings(first)]
         grid_options = (experiment.extend_grid, experiment.interpolate_grid, experiment.extrapolate_grid)
         return Job(first, experiment.follow_ups, self.places, tuple(others), *grid_options)
+
+
+def _coefficient_settings(recipe: Recipe) -> object:
+    return recipe.optimizer.activation, recipe.optimizer.activation_overrides
+
+
+def _learns(recipe: Recipe) -> bool:
+    """Whether an activation has coefficients. If none has, a grid over their settings would repeat the same run."""
+    return any(has_coefficients(spec.name, spec.options) for spec in placement(recipe.model).values())

@@ -1,42 +1,73 @@
-"""The --set, --data and --add that a study last ran with, which `study report` and `study status` use too."""
+"""The --set, --data and --add that a study last ran with. Later commands keep them, so that no run drops out."""
 
+import os
 import shlex
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
 from actbench.config.reading.resolve import read_chain
+from actbench.errors import BadInput, Problem
 from actbench.messages import log
 from actbench.store.atomic import write_json
 from actbench.study.reading.changes import Changes
+from actbench.study.reading.snapshot import KEPT_CODE, TYPED_CODE
 
 
 def remember(changes: Changes, file: Path, folder: Path) -> None:
     """Notes the options of a study's file in the study's `folder`."""
     if changes == Changes():
-        _record(file, folder).unlink(missing_ok=True)
+        (folder / options_name(file)).unlink(missing_ok=True)
     else:
         folder.mkdir(parents=True, exist_ok=True)
-        write_json(_record(file, folder), asdict(changes))
+        write_json(folder / options_name(file), asdict(changes))
 
 
-def with_remembered(given: Changes, file: Path, runs: Path) -> Changes:
-    """The given options and, of each kind that is not given, those of the last run. Says which it has added."""
+def with_remembered(
+    given: Changes, file: Path, runs: Path, last_folder: Path | None = None, *, may_repeat_set: bool = True
+) -> Changes:
+    """The given options and those of the last run, which was started in `last_folder`. Says which it has added.
+
+    Any --set replaces all earlier ones. Without one, the user may want either a rehearsal's runs or the file's own. So
+    unless `may_repeat_set`, that raises BadInput.
+    """
+    record = runs / str(read_chain(file).data.get("name")) / options_name(file)
+    if not record.exists():
+        record = file.with_name(record.name)  # an imported study is trained again in another folder
     last = Changes()
-    record = _record(file, runs / str(read_chain(file).data.get("name")))
     with suppress(OSError, ValidationError):  # the study has not run, or ran without options
-        last = TypeAdapter(Changes).validate_json(record.read_bytes())
-    keys, activations = (() if given.keys else last.keys), (() if given.activations else last.activations)
+        last = _seen_from_here(TypeAdapter(Changes).validate_json(record.read_bytes()), last_folder, record.parent)
+    keys = () if given.keys else last.keys
     data = {name: path for name, path in last.data.items() if name not in given.data}
+    activations = [name for name in last.activations if name not in given.activations]
     words = [f"--set {shlex.quote(key)}" for key in keys]
+    if keys and not may_repeat_set:
+        hint = f"give it again; or delete {record} to train other runs, which then replace these in the report"
+        raise BadInput(Problem(f"last ran with {' '.join(words)}", str(file), hint=hint))
     words += [f"--data {shlex.quote(f'{name}={path}')}" for name, path in data.items()]
     words += [f"--add {shlex.quote(activation)}" for activation in activations]
     if words:
         log.info(f"as the study last ran: {' '.join(words)} (delete {record} to go without)")
-    return Changes(given.keys or keys, {**data, **given.data}, given.activations or activations)
+    return Changes(given.keys or keys, {**data, **given.data}, (*activations, *given.activations))
 
 
-def _record(file: Path, folder: Path) -> Path:
-    return folder / f"options-{file.stem}.json"  # two files may have one study's name, and so share its folder
+def _seen_from_here(last: Changes, last_folder: Path | None, study_folder: Path) -> Changes:
+    """The options with their paths relative to this working directory."""
+
+    def moved(path: str, start: Path | None) -> str:
+        is_unchanged = start is None or start == Path.cwd() or Path(path).is_absolute()
+        return path if is_unchanged else os.path.relpath(f"{start}/{path}")
+
+    activations = []
+    for name in last.activations:
+        start = study_folder if KEPT_CODE.match(name) else last_folder
+        activations.append(TYPED_CODE.sub(lambda match, start=start: moved(match[0], start), name))  # type: ignore[misc]
+    data = {name: path if path == "hub" else moved(path, last_folder) for name, path in last.data.items()}
+    return replace(last, data=data, activations=tuple(activations))
+
+
+def options_name(file: Path) -> str:
+    """The file of the options. Two study files may have one name, and so share a folder."""
+    return f"options-{file.stem}.json"

@@ -99,7 +99,7 @@ def _finetune(plan: FinetunePlan, hardware: Hardware) -> str:
             return str(error)
         raise
     remark = " (the same answer to every example)" if run.answers_constantly else ""
-    return f"{headline['metric']} {headline['value']:.4f}{remark}"
+    return f"{headline['metric']} {headline['value']:.2%}{remark}"
 
 
 class Finetuning(Loop):
@@ -234,7 +234,7 @@ class Finetuning(Loop):
             self.best_weights = {name: x for name, x in weights if not name.startswith("encoder.head.")}
         remaining = (time.perf_counter() - self.began) / self.epochs * (epochs - self.epochs)
         name = self.plan.run.id.removeprefix(f"{self.plan.parent.id}-")  # output of parallel --jobs interleaves
-        progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  {metric} {score:.4f}"
+        progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  {metric} {score:.2%}"
         log.info(f"  {name}  {progress}  {remaining:.0f} s left")
 
     @property

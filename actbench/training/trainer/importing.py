@@ -85,7 +85,7 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
         recipe = recipe.model_copy(update={"name": f"{recipe.name[:40]}-step{saved.step}"})
     run = Run(runs / run_name(recipe, {"kind": "trainer", "data": sha256(file)}, code))
     if run.manifest is not None:
-        return {"imported": [], "already_here": {run.id: []}, "left_out": {}, "with_code": []}
+        return {"imported": [], "already_here": {run.id: []}, "left_out": {}, "studies": {}, "with_code": []}
 
     model = build(recipe.model, saved.vocab_size, recipe.context_length, recipe.seed)
     initial = coefficients(model)
@@ -114,7 +114,7 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
             writer.commit(summary)
     if departures := saved.record.get("departures"):
         log.warning(f"{run.id} is not paired with other runs of its recipe: {'; '.join(departures)}")
-    return {"imported": [run.id], "already_here": {}, "left_out": {}, "with_code": []}
+    return {"imported": [run.id], "already_here": {}, "left_out": {}, "studies": {}, "with_code": []}
 
 
 def _read(file: Path, trust_code: bool) -> Saved:

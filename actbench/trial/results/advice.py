@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from actbench.analysis.cohorts import grouped
+from actbench.analysis.cohorts import grouped, size_with_gelu
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.analysis.trials import WINS, Trend, course, outlook, wins_everywhere
 from actbench.config.placement import placement
@@ -218,7 +218,7 @@ def ladder_conclusion(
     if concluded is None:
         trend, sentence = None, f"{top.label} against {baseline} {top.setting}: {top.verdict(baseline)}."
         if lower:
-            trend, sentence = _course(results, baseline)
+            trend, sentence = _course(results, baseline, [size_with_gelu(each.variant.first) for each in results])
         if not top.is_worth_a_larger_model:
             sentence += f" It clearly loses {top.setting}, so it climbs no further."
         elif lower and not has_failed_above:
@@ -263,9 +263,9 @@ def _without_course(results: Sequence[Result], baseline: str) -> Conclusion | No
     return None
 
 
-def _course(results: Sequence[Result], baseline: str) -> Conclusion:
+def _course(results: Sequence[Result], baseline: str, sizes: Sequence[int] = ()) -> Conclusion:
     name = results[0].label
-    trend, where = course(results)
+    trend, where = course(results, sizes)
     outcome = {None: "is inconclusive", "level": "stays within the margin"}.get(trend, trend)
     if where:
         outcome = f"{'changes' if trend == 'varies' else trend} {join(where)}"

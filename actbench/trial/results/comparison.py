@@ -1,17 +1,15 @@
 """Turns a trial's runs into rows of results: each activation against the baseline, at both scales."""
 
-import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Any
 
 from actbench.analysis.cohorts import Cohort, Variant
-from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, compare_with, results
-from actbench.analysis.estimates import pair_up
+from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, compare_with
 from actbench.analysis.exchange import ShorterRuns, worth_of
+from actbench.analysis.findings import Finding
 from actbench.analysis.leaks import discredited
+from actbench.analysis.scaling import SizeTrend, bits_per_nat, size_trends
 from actbench.analysis.speedups import token_speedups
-from actbench.analysis.statistics import Difference
 from actbench.analysis.trials import Failures
 from actbench.analysis.two_runs import unshared_keys
 from actbench.config import Recipe
@@ -23,21 +21,41 @@ from actbench.trial.results.result import Result
 from actbench.trial.scales import Scaled, label_among, placed
 from actbench.trial.settings import Setting
 
-Differences = dict[tuple[Variant | None, Variant | None], Difference | None]  # by variant and partner
+Findings = dict[tuple[Variant | None, Variant | None], Finding]  # by variant and partner
 
 
 def trial_results(trial: Trial, graph: Graph) -> list[Result]:
     """A result for each setting and activation that has a finished run, the baseline first in each setting."""
     graph = graph.extended()
+    rows: list[Result] = []
+    for setting, scaled, family in _families(trial, graph):
+        rows += _results(graph, setting, scaled, family)
+    return rows
+
+
+def trends_over_sizes(trial: Trial, graph: Graph) -> list[SizeTrend]:
+    """The trends of the activations that were asked about; none unless the trial's models are sizes of one."""
+    if not trial.mode.varies_size or (len(trial.settings) == 1 and not trial.ladder):
+        return []
+    graph = graph.extended()
+    comparisons = []
+    for _, scaled, family in _families(trial, graph):
+        variants = _Variants(graph, family.cohorts)
+        asked = [each for each in scaled if each.activation in trial.asked_about]
+        shown = {variants.of(recipe) for each in asked for recipe in (each.written, each.trained)}
+        comparisons += [comparison for comparison in family.all if comparison.variant in shown]
+    return size_trends(comparisons, is_one_setup=True)
+
+
+def _families(trial: Trial, graph: Graph) -> Iterator[tuple[Setting, Sequence[Scaled], Family]]:
+    """Yields each setting that has a finished run, with its activations and its comparisons."""
     leaking = discredited(graph.known())
     failed = [run for run in graph.known() if run.status == "failed" and (run.folder / "run.json").is_file()]
     runs = [run for run in graph.compared([*graph.finished(), *failed]) if run.id not in leaking]
-    rows: list[Result] = []
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
         of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
         if any(run.manifest for run in of_setting):
-            rows += _results(graph, setting, scaled, _family(graph, scaled, of_setting))
-    return rows
+            yield setting, scaled, _family(graph, scaled, of_setting)
 
 
 def _family(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> Family:
@@ -101,12 +119,6 @@ class _Variants:
                 return variant
         return None
 
-    def by_seed(self, variant: Variant | None, partner: Variant | None) -> dict[int, float]:
-        """The difference of losses in each pair of runs. Runs of two cohorts are no pairs."""
-        if variant is None or partner is None or self.cohort_of[variant] is not self.cohort_of[partner]:
-            return {}
-        return {seeds[0]: value for seeds, value in pair_up(results(variant), results(partner)).items()}
-
 
 def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[PlannedComparison]:
     """Each activation against the baseline, both at GELU's scale. `compare` ignores the pairs that it has already."""
@@ -116,28 +128,23 @@ def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[Pl
             yield PlannedComparison(activation=other.label, against=baseline.label)
 
 
-def _differences(scaled: Sequence[Scaled], family: Family, variants: _Variants) -> Differences:
-    differences: Differences = {(each.variant, each.partner): each.difference for each in family.all}
+def _findings(scaled: Sequence[Scaled], family: Family, variants: _Variants) -> Findings:
+    findings: Findings = {(each.variant, each.partner): each.finding for each in family.all if each.finding}
     # Where the baseline is rescaled too, the study does not compare the rescaled activations with it as it is written.
     baseline = variants.of(scaled[0].written)
     if baseline is not None:
         rescaled = [variants.of(each.trained) for each in scaled[1:]]
         for each in compare_with(family, list(filter(None, rescaled)), baseline):
-            differences.setdefault((each.variant, baseline), each.difference)
-    return differences
-
-
-def _bits_per_byte(run: Run) -> float | None:
-    """The bits per byte that one nat per token is on the run's held-out text, if its bytes are known."""
-    data: Mapping[str, Any] = run.info["data"]
-    held_out = data.get("splits", {}).get("validation", {})
-    return held_out["tokens"] / held_out["bytes"] / math.log(2) if held_out.get("bytes") else None
+            if each.finding:
+                findings.setdefault((each.variant, baseline), each.finding)
+    return findings
 
 
 def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: Family) -> Iterator[Result]:
     variants = _Variants(graph, family.cohorts)
     baseline, matched_baseline = variants.of(scaled[0].written), variants.of(scaled[0].trained)
-    differences = _differences(scaled, family, variants)
+    findings = _findings(scaled, family, variants)
+    differences = {pair: finding.difference for pair, finding in findings.items()}
     losses = {comparison.variant: comparison.value for comparison in family.pretraining}
     failures = _failures(graph, setting, scaled)
     unshared = tuple(unshared_keys(family.cohorts[0].runs[0], family.cohorts[-1].runs[0], graph.study.chosen))
@@ -150,6 +157,7 @@ def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: F
         if shown is None:
             continue
         speedup = speedups.get(written) if written else None
+        at_matched_scale = findings.get((matched, matched_baseline))
         result = Result(
             model=variants.cohort_of[shown].name,
             setting=setting.title,
@@ -163,9 +171,9 @@ def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: F
             as_written=differences.get((written, baseline)),
             at_matched_scale=differences.get((matched, matched_baseline)),
             to_written_baseline=differences.get((matched, baseline)),
-            matched_by_seed=variants.by_seed(matched, matched_baseline),
+            matched_by_seed=at_matched_scale.by_seed if at_matched_scale else {},
             parameters_ratio=shown.parameters / baseline.parameters if baseline else None,
-            bits_per_byte=_bits_per_byte(shown.first),
+            bits_per_byte=bits_per_nat(shown.first),
             scale=each.scale,
             baseline_scale=scaled[0].scale,
             has_extra_biases=each.has_biases and not scaled[0].has_biases,

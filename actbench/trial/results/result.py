@@ -23,6 +23,8 @@ class MatchedFacts(TypedDict):
     difference: float | None
     interval: Interval | None
     verdict: str
+    below_margin: bool
+    reason: str
     p: float | None
     runs: tuple[str, ...]
 
@@ -44,10 +46,8 @@ class ResultFacts(DifferenceFacts):
     loss: float
     seeds: int
     tokens: int
-    unigram_loss: float | None
     parameters: int
     parameters_ratio: float | None
-    tokens_per_second: float
     runs: tuple[str, ...]
     optimizer: str
     lr: float
@@ -161,10 +161,8 @@ class Result(Evidence):
             "loss": self.loss.mean,
             "seeds": self.loss.seeds,
             "tokens": first.summary["tokens"],
-            "unigram_loss": first.summary.get("unigram_loss"),
             "parameters": self.variant.parameters,
             "parameters_ratio": self.parameters_ratio,
-            "tokens_per_second": self.variant.tokens_per_second,
             "runs": self.variant.ids,
             "optimizer": self.recipe.optimizer.kind,
             "lr": self.recipe.optimizer.lr,
@@ -199,6 +197,8 @@ class Result(Evidence):
             "difference": mean,
             "interval": interval,
             "verdict": self.matched_verdict if self.matched_verdict in VERDICTS else "not shown",
+            "below_margin": self.matched_verdict != self.matched_effect,
+            "reason": measured.caution if measured else "",
             "p": measured.holm_p if measured else None,
             "runs": self.matched.ids if self.matched else (),
         }

@@ -16,18 +16,21 @@ from actbench.activations.options import example
 from actbench.activations.registry import get
 from actbench.activations.swapping.scratch import training_lines
 from actbench.activations.swapping.slots import PROBE_WIDTH
-from actbench.analysis.cohorts import grouped
+from actbench.analysis.cohorts import grouped, size_with_gelu
+from actbench.analysis.scaling import SizeTrend
 from actbench.analysis.trials import RUNS_FAILED, WINS
 from actbench.analysis.verdicts import LIMIT
 from actbench.config import ActivationSpec
 from actbench.errors import plain
 from actbench.report.numbers import value_range
+from actbench.report.scaling import plot_scaling, scaling_table, trend_sentences
 from actbench.report.tables.layout import wrapped
 from actbench.report.tables.table import Table, markdown
 from actbench.study.run import Outcome
 from actbench.trial.modes import ONE_LENGTH, THOROUGH
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import Conclusion
+from actbench.trial.results.figure import plot_settings
 from actbench.trial.results.result import Result, ResultFacts
 from actbench.trial.results.sentences import conclusions, worth_sentences
 from actbench.trial.results.units import Units, measure_units, units_lines
@@ -47,10 +50,11 @@ class TrialSummary:
     results: list[Result]
     outcome: Outcome
     site: str = ""
-    figure: Path | None = None  # unless the trial has only one length
+    figure: Path | None = None  # unless the trial has only one model and one length
     next_rung: str = ""  # what a ladder needs to go on
     first_look: list[Result] = field(default_factory=list)
     units: dict[str, Units] = field(default_factory=dict)  # by label, in the trial's last model
+    size_trends: list[SizeTrend] = field(default_factory=list)  # with --sizes or --ladder
 
     @property
     def advice(self) -> list[str]:
@@ -106,8 +110,10 @@ class TrialSummary:
             facts["trends"] = {result.label: self._conclusions[result.text].trend for result in asked}
         if self.trial.mode.has_first_look:
             facts["first_look"] = _rows(self.first_look)
-        if self.trial.mode.plot:
+        if self.trial.mode is not ONE_LENGTH or self.size_trends:
             facts["figure"] = self.figure and str(self.figure)
+        if self.size_trends:
+            facts["scaling"] = scaling_table(self.size_trends).to_json()["rows"]
         return facts | self.outcome.facts()
 
     def to_frame(self) -> pd.DataFrame:
@@ -118,7 +124,10 @@ class TrialSummary:
         """The tables, what a difference is worth or whether it holds, and the command."""
         for_others = replace(self, site="")
         sentences = self.worth if self.trial.mode is ONE_LENGTH else for_others.advice
-        paragraphs = [f"{markdown(sentence)}\n" for sentence in (*self._beside_the_loss, *self._caution, *sentences)]
+        paragraphs = [
+            f"{markdown(sentence)}\n"
+            for sentence in (*self._beside_the_loss, *self._caution, *self._slopes, *sentences)
+        ]
         return "\n".join([*(table.to_markdown() for table in self._tables()), *paragraphs, f"`{self.trial.command}`"])
 
     def to_text(self, width: int = 120) -> str:
@@ -140,25 +149,28 @@ class TrialSummary:
             lines.append(self.next_rung)
         for label, python in self.training_lines.items():
             lines += ["", plain(f"To train {label} from scratch in your own model:"), *(f"  {each}" for each in python)]
-        return "\n".join([*lines, "", *map(plain, [*self._caution, *self.worth, *self.advice])])
+        return "\n".join([*lines, "", *map(plain, [*self._caution, *self._slopes, *self.worth, *self.advice])])
 
     def __repr__(self) -> str:
         return self.to_text()
 
     def _repr_html_(self) -> str:
         """Jupyter shows this."""
-        sentences = [*self._beside_the_loss, *self._caution, *self.worth, *self.advice]
+        sentences = [*self._beside_the_loss, *self._caution, *self._slopes, *self.worth, *self.advice]
         paragraphs = [f"<p>{escape(sentence)}</p>" for sentence in sentences]
         return "\n".join([*(table.to_html() for table in self._tables()), *paragraphs])
 
     def with_figure(self, folder: Path) -> TrialSummary:
         """Draws the differences over the settings into the folder, and returns the summary with the figure's path."""
         compared = [result for result in self._all_results if not result.is_baseline]
-        plot = self.trial.mode.plot
-        if not compared or plot is None:
+        path = folder / self.trial.mode.figure
+        if self.size_trends:
+            plot_scaling(self.size_trends, path)
+        elif compared and not self.trial.mode.varies_size:
+            plot_settings(compared, self.baseline, self.trial.margin, path)
+        else:
             return self
-        plot.draw(compared, self.baseline, self.trial.margin, folder / plot.file)
-        return replace(self, figure=folder / plot.file)
+        return replace(self, figure=path)
 
     def with_units(self, folder: Path) -> TrialSummary:
         """Measures the baseline, and each activation that was asked about, in the last model that was trained."""
@@ -181,7 +193,7 @@ class TrialSummary:
             if row["model"] in at_first_look and row["verdict"] != "baseline":
                 row["verdict"] = RUNS_FAILED if row["verdict"] == RUNS_FAILED else "not shown"
                 row["matched"]["verdict"] = "not shown"
-                row["below_margin"] = False
+                row["below_margin"] = row["matched"]["below_margin"] = False
         return rows
 
     @property
@@ -192,6 +204,10 @@ class TrialSummary:
     @property
     def _all_results(self) -> list[Result]:
         return [*self.first_look, *self._judged]
+
+    @property
+    def _slopes(self) -> list[str]:
+        return trend_sentences(self.size_trends)
 
     @property
     def _caution(self) -> list[str]:
@@ -231,9 +247,12 @@ def _coefficient_settings(result: Result) -> list[str]:
 
 
 def _rows(results: Sequence[Result]) -> list[ResultFacts]:
-    """Sorted by model, then by activation with the baseline first."""
-    in_order = sorted(results, key=lambda result: (result.model, not result.is_baseline, result.label))
-    return [result.facts() for result in in_order]
+    """Sorted by model, from the smallest, then by activation with the baseline first."""
+
+    def order(result: Result) -> tuple[int, str, bool, str]:
+        return size_with_gelu(result.variant.first), result.model, not result.is_baseline, result.label
+
+    return [result.facts() for result in sorted(results, key=order)]
 
 
 def tables_of(trial: Trial, baseline: str, results: list[Result], failed: Sequence[str] = ()) -> list[Table]:

@@ -1,0 +1,158 @@
+"""How a difference of losses changes with the size of the model.
+
+The slope is that of a straight line through the differences against log2 of the parameters. Sizes that share a seed
+are not independent, so each seed gets its own slope, and the t-interval is over those. tests/analysis/test_scaling.py
+simulates its coverage. The line summarises the sizes that were trained, and predicts no other.
+"""
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+from typing import Any, NamedTuple
+
+from actbench.analysis.cohorts import grouped, setup
+from actbench.analysis.comparisons import Comparison
+from actbench.analysis.estimates import Estimate, paired
+from actbench.analysis.findings import Finding
+from actbench.analysis.verdicts import Policy, Verdict, decide
+from actbench.config.sizes import apart_from_size
+from actbench.store import Run
+from actbench.store.index import flat
+
+
+class Slope(NamedTuple):
+    """The change of a difference per doubling of the parameters. Its verdict is "lower", "higher" or no such thing."""
+
+    estimate: Estimate
+    seeds: int
+    verdict: Verdict
+
+
+class SizePoint(NamedTuple):
+    """A finding in one model. Its values times `factor` are in the unit of its trend."""
+
+    comparison: Comparison
+    finding: Finding
+    parameters: int
+    factor: float
+
+    @property
+    def is_fair(self) -> bool:
+        """Whether it has a difference that neither failed runs nor an unfair comparison have distorted."""
+        return self.finding.difference.mean is not None and not self.finding.difference.withheld
+
+
+@dataclass(frozen=True)
+class SizeTrend:
+    """One variant against its baseline in models of several sizes, from the smallest.
+
+    `slope` is None without two fair sizes whose seeds are either shared or all different.
+    """
+
+    points: tuple[SizePoint, ...]
+    unit: str
+    slope: Slope | None
+
+    @property
+    def variant(self) -> str:
+        return self.points[0].finding.question.variant
+
+    @property
+    def against(self) -> str:
+        return self.points[0].finding.question.against
+
+    @property
+    def fair_points(self) -> list[SizePoint]:
+        return [point for point in self.points if point.is_fair]
+
+
+def size_trends(comparisons: Iterable[Comparison], *, is_one_setup: bool = False) -> list[SizeTrend]:
+    """A trend for each pair of variants and each set-up that was pre-trained at several sizes.
+
+    With `is_one_setup`, the models form one series whatever else they differ in, and a single size is one too.
+    """
+
+    def series_of(comparison: Comparison) -> tuple[object, ...]:
+        assert comparison.partner is not None
+        shared = setup(comparison.variant.first)
+        rest = None if is_one_setup else (apart_from_size(flat(shared["recipe"])), shared["data"])
+        return comparison.variant.label, comparison.partner.label, rest
+
+    on_loss = [each for each in comparisons if each.finding and each.cohort.measure == "pretrain"]
+    trends = []
+    for series in grouped([each for each in on_loss if not each.is_first_look], series_of).values():
+        for of_line in _one_model_per_size(series):
+            if is_one_setup or len(of_line) > 1:
+                trends.append(_trend(of_line))
+    return trends
+
+
+def _one_model_per_size(series: Sequence[Comparison]) -> list[list[Comparison]]:
+    """If a size was trained in several ways, only models of one budget, batch and learning rate are joined."""
+
+    def training(comparison: Comparison) -> str:
+        recipe = comparison.variant.first.recipe
+        return f"{recipe.budget} {recipe.batch} {recipe.optimizer.lr}"
+
+    def has_distinct_sizes(models: Sequence[Comparison]) -> bool:
+        return len({each.cohort.parameters for each in models}) == len(models)
+
+    if has_distinct_sizes(series):
+        return [list(series)]
+    return list(filter(has_distinct_sizes, grouped(series, training).values()))
+
+
+def _trend(series: Sequence[Comparison]) -> SizeTrend:
+    """Nats per token depend on the tokenizer, so models with different ones are compared in bits per byte."""
+    runs = [comparison.variant.first for comparison in series]
+    has_one_tokenizer = len({run.info["data"]["hash"] for run in runs}) == 1
+    in_bits = not has_one_tokenizer and all(map(bits_per_nat, runs))
+    points = []
+    for comparison, run in zip(series, runs, strict=True):
+        assert comparison.finding is not None
+        factor = bits_per_nat(run) if in_bits else None
+        points.append(SizePoint(comparison, comparison.finding, comparison.cohort.parameters, factor or 1.0))
+    points.sort(key=lambda point: point.parameters)
+    differences = {}
+    for point in points:
+        if point.is_fair:
+            differences[point.parameters] = {seed: point.factor * each for seed, each in point.finding.by_seed.items()}
+    return SizeTrend(tuple(points), "bits per byte" if in_bits else "nats", slope_over_sizes(differences))
+
+
+def slope_over_sizes(differences: Mapping[int, Mapping[Any, float]]) -> Slope | None:
+    """The least-squares slope per doubling. `differences` are those of the pairs, by parameters and then by seed."""
+    if len(differences) < 2:
+        return None
+    centre = fmean(map(math.log2, differences))
+    offsets = {size: math.log2(size) - centre for size in differences}
+    weights = {size: offset / sum(each**2 for each in offsets.values()) for size, offset in offsets.items()}
+    seeds_by_size = [set(by_seed) for by_seed in differences.values()]
+    shared = set.intersection(*seeds_by_size)
+    if shared:
+        slopes = [sum(weights[size] * differences[size][seed] for size in differences) for seed in sorted(shared)]
+        estimate, n_seeds = paired(slopes), len(shared)
+    elif len(set.union(*seeds_by_size)) == sum(map(len, seeds_by_size)):
+        means = [(weights[size], paired(list(by_seed.values()))) for size, by_seed in differences.items()]
+        estimate, n_seeds = _weighted_sum(means), min(map(len, seeds_by_size))
+    else:
+        return None
+    return Slope(estimate, n_seeds, decide(estimate.interval(), n_seeds, Policy(margin=None, better=None)))
+
+
+def _weighted_sum(terms: Sequence[tuple[float, Estimate]]) -> Estimate:
+    """The sum of independent estimates, with the degrees of freedom of Satterthwaite (1946)."""
+    mean = sum(weight * estimate.mean for weight, estimate in terms)
+    variances = [((weight * estimate.error) ** 2, estimate.degrees) for weight, estimate in terms if estimate.error]
+    if len(variances) < len(terms):
+        return Estimate(mean)
+    total = sum(variance for variance, _ in variances)
+    return Estimate(mean, math.sqrt(total), total**2 / sum(variance**2 / degrees for variance, degrees in variances))
+
+
+def bits_per_nat(run: Run) -> float | None:
+    """The bits per byte that one nat per token is on the run's held-out data; None for files of token ids."""
+    data: Mapping[str, Any] = run.info["data"]
+    held_out = data.get("splits", {}).get("validation", {})
+    return held_out["tokens"] / held_out["bytes"] / math.log(2) if held_out.get("bytes") else None

@@ -1,0 +1,51 @@
+"""What a run's activation declares about itself, found without running a user's code."""
+
+import ast
+from contextlib import suppress
+from typing import NamedTuple
+
+from actbench.activations.registry import get
+from actbench.analysis.curves import recorded_slots
+from actbench.config.placement import short_name
+from actbench.errors import BadInput
+from actbench.report.spelling import SPELLINGS
+from actbench.store import Run
+
+
+class Declared(NamedTuple):
+    """`formula` is LaTeX, and may be empty. `lr_multiplier` is None for an older run of a user's activation."""
+
+    formula: str = ""
+    lr_multiplier: float | None = None
+
+
+def declared_by(run: Run) -> Declared:
+    """Asks a built-in activation's class. Of any other, the run has kept a record."""
+    name = run.recipe.model.activation.name
+    if name in SPELLINGS:
+        return Declared(get(name).formula, get(name).lr_multiplier)
+    with suppress(BadInput):
+        for slot in recorded_slots(run):
+            if slot["activation"]["name"].endswith(f":{short_name(name)}") or slot["activation"]["name"] == name:
+                return Declared(slot.get("formula", ""), slot.get("lr_multiplier"))
+    return Declared()
+
+
+def returned_expression(run: Run) -> str:
+    """The code of a user's activation, as "x * F.gelu(x)", if that is a single `return`; otherwise empty."""
+    file, _, name = run.recipe.model.activation.name.rpartition(":")
+    if not file:
+        return ""
+    try:
+        module = ast.parse(run.file(file).read_bytes())
+    except (BadInput, OSError, SyntaxError):
+        return ""
+    definitions = [node for node in module.body if getattr(node, "name", "") == name]
+    if definitions and isinstance(definitions[-1], ast.ClassDef):
+        definitions = [node for node in definitions[-1].body if getattr(node, "name", "") in ("forward", "compute")]
+    if not definitions or not isinstance(function := definitions[-1], ast.FunctionDef):
+        return ""
+    match function.body[1:] if ast.get_docstring(function) else function.body:
+        case [ast.Return(value=ast.expr() as value)]:
+            return ast.unparse(value)
+    return ""

@@ -1,0 +1,226 @@
+"""The methods paragraph of a paper, written from the runs: as Markdown and as LaTeX."""
+
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import PurePath
+from typing import NamedTuple
+
+from actbench.analysis.cohorts import Cohort, Variant, grouped
+from actbench.analysis.comparisons import Family
+from actbench.analysis.labels import activation_label
+from actbench.analysis.observations import SIZE_TOLERANCE, sizes_differ
+from actbench.config.placement import short_name
+from actbench.config.schema import GptSection
+from actbench.report.declared import declared_by, returned_expression
+from actbench.report.findings import corpus_in_words
+from actbench.report.numbers import count, join, millions, plural, value_range
+from actbench.report.spelling import spelled, task_title
+from actbench.report.tables.latex import latex
+from actbench.report.tables.scores import task_marks
+from actbench.report.tables.setup import TOKENIZERS
+from actbench.report.tables.table import markdown
+from actbench.store import Run
+
+PREAMBLE = "% \\usepackage{amsmath}\n"
+
+
+class Formula(NamedTuple):
+    """Mathematics, as LaTeX."""
+
+    source: str
+
+
+class Code(NamedTuple):
+    """A line of Python."""
+
+    source: str
+
+
+Piece = str | Formula | Code
+
+
+class Methods(NamedTuple):
+    """A paragraph. Its pieces are joined without spaces."""
+
+    pieces: Sequence[Piece]
+
+    def to_markdown(self) -> str:
+        return self._written(markdown, "`{}`")
+
+    def to_latex(self) -> str:
+        return PREAMBLE + self._written(latex, r"\texttt{{{}}}", escapes_code=True)
+
+    def _written(self, escape: Callable[[str], str], code: str, *, escapes_code: bool = False) -> str:
+        text = ""
+        for piece in self.pieces:
+            if isinstance(piece, Formula):
+                text += f"${piece.source}$"
+            elif isinstance(piece, Code):
+                text += code.format(escape(piece.source) if escapes_code else piece.source)
+            else:
+                text += " " * piece.startswith(" ") + escape(piece) + " " * piece.endswith(" ")
+        return text.strip() + "\n"
+
+
+def methods(family: Family, grids: Sequence[Sequence[Run]]) -> Methods | None:
+    """None if nothing was pre-trained here. `grids` are the tuning runs of each grid."""
+    compared = [each.cohort for each in family.pretraining if each.finding and not each.is_first_look]
+    models = list(dict.fromkeys(compared or [each.cohort for each in family.pretraining]))
+    if not models:
+        return None
+    sentences = [
+        *_for_each(models, _architecture),
+        *_for_each(models, _data),
+        *_for_each(models, _optimizer),
+        *_tuning(models, grids),
+        *_pairing(family, models),
+        *_downstream(family, models),
+        *_test(family, models),
+    ]
+    return Methods([*_activations(family, models), *(f" {sentence}" for sentence in sentences)])
+
+
+def _activations(family: Family, models: Sequence[Cohort]) -> Iterator[Piece]:
+    variants = [variant for model in models for variant in model.variants]
+    labels = dict.fromkeys(spelled(variant.label) for variant in variants)
+    baselines = dict.fromkeys(spelled(each.variant.label) for each in family.pretraining if each.is_baseline)
+    others = [label for label in labels if label not in baselines]
+    yield f"We compare {join(others)} with {join(baselines)}." if others and baselines else f"We train {join(labels)}."
+    has_gates = False
+    for name, (variant, *_) in grouped(variants, lambda each: short_name(each.first.activation)).items():
+        if not variant.first.recipe.model.has_feed_forward:
+            continue
+        if formula := declared_by(variant.first).formula:
+            yield from (f" {spelled(name)} is ", Formula(formula), ".")
+        elif expression := returned_expression(variant.first):
+            yield from (f" {name} computes ", Code(expression), ".")
+        has_gates |= variant.first.info["model"].get("d_ff", 0) not in (0, variant.first.recipe.model.d_ff)
+    is_matched = not any(
+        sizes_differ(each.parameters / model.parameters) for model in models for each in model.variants
+    )
+    if has_gates and is_matched:
+        yield (
+            " A gated activation takes a gate g and a value v, and its feed-forward block is narrower, so that all "
+            f"parameter counts of a model agree within {SIZE_TOLERANCE:.0%}."
+        )
+
+
+def _for_each(models: Sequence[Cohort], describe: Callable[[Run], str]) -> Iterator[str]:
+    """A sentence for each description. Models with the same description share it."""
+    by_description = grouped(models, lambda model: describe(model.variants[0].first))
+    for description, alike in by_description.items():
+        subject = f"The model {alike[0].name}" if len(alike) == 1 else f"Each of {join(each.name for each in alike)}"
+        if len(by_description) == 1:
+            subject = "Each model" if len(models) > 1 else "The model"
+        yield f"{subject} {description}."
+
+
+def _architecture(run: Run) -> str:
+    model = run.recipe.model
+    kind = "a BERT-style encoder"
+    if isinstance(model, GptSection):
+        kind = {"llama": "a LLaMA-style decoder", "gpt2": "a GPT-2-style decoder"}.get(model.layout, "a decoder")
+        if model.moe:
+            kind += f" with {model.moe.experts} experts per layer, of which {model.moe.top_k} are active"
+    shape = f"{plural(model.n_layers, 'layer')}, width {model.d_model:,}, {plural(model.n_heads, 'head')}"
+    return f"is {kind} ({shape}, {millions(run.info['model']['parameters'])} parameters)"
+
+
+def _data(run: Run) -> str:
+    recipe = run.recipe
+    objective = "masked language modelling" if recipe.model.family == "bert" else "next-token prediction"
+    length = f"{count(run.summary['tokens'])} tokens ({plural(run.summary['steps'], 'step')}"
+    length += f" of {recipe.batch.sequences:,} sequences of {recipe.batch.length:,} tokens)"
+    if recipe.budget.minutes:
+        length = f"{recipe.budget.minutes:g} minutes, in batches of {recipe.batch.sequences:,} sequences"
+    vocabulary = run.info["data"].get("vocabulary_size", recipe.tokenizer.vocab_size)
+    tokenizer = PurePath(recipe.tokenizer.file).name if recipe.tokenizer.file else TOKENIZERS[recipe.tokenizer.kind]
+    corpus = corpus_in_words(recipe.corpus)
+    return f"is trained by {objective} for {length} on {corpus}, with a vocabulary of {vocabulary:,} ({tokenizer})"
+
+
+def _optimizer(run: Run) -> str:
+    optimizer, schedule = run.recipe.optimizer, run.recipe.schedule
+    name = "Muon for its matrices and AdamW otherwise" if optimizer.kind == "muon" else "AdamW"
+    settings = [f"β = ({optimizer.betas[0]:g}, {optimizer.betas[1]:g})", f"weight decay {optimizer.weight_decay:g}"]
+    if optimizer.clip_norm:
+        settings.append(f"gradient clipping at {optimizer.clip_norm:g}")
+    decay = f"a {schedule.kind} decay to {schedule.final_fraction * 100:g}% of the peak learning rate"
+    if schedule.kind == "constant":
+        decay = "a constant learning rate"
+    warmup = f"a warm-up over {schedule.warmup_fraction * 100:g}% of training"
+    return f"uses {name} ({', '.join(settings)}) in {run.info['hardware']['precision']}, with {warmup} and then {decay}"
+
+
+def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterator[str]:
+    tried = grouped((run for grid in grids for run in grid), lambda run: run.recipe.name)
+    tuned: list[Cohort] = []
+    untuned: list[Cohort] = []
+    for model in models:
+        rates = {run.recipe.optimizer.lr for run in tried.get(model.runs[0].recipe.name, ())}
+        (tuned if len(rates) > 1 else untuned).append(model)
+    if tuned:
+        runs = [run for model in tuned for run in tried[model.runs[0].recipe.name]]
+        rates = {run.recipe.optimizer.lr for run in runs}
+        where = f"In {join(model.name for model in tuned)}, we" if untuned else "We"
+        yield (
+            f"{where} tune the peak learning rate of each activation on a separate seed, by the validation loss, "
+            f"over a grid from {min(rates):g} to {max(rates):g}."
+        )
+        points = {(run.recipe.name, activation_label(run.recipe.model), run.recipe.optimizer.lr) for run in runs}
+        used = [variant.first.recipe for model in tuned for variant in model.variants]
+        if any((each.name, activation_label(each.model), each.optimizer.lr) not in points for each in used):
+            yield "We train at the vertex of the parabola through the best learning rate and its two neighbours."
+    for model in untuned:
+        rates = {variant.first.recipe.optimizer.lr for variant in model.variants}
+        if len(rates) == 1:
+            yield f"In {model.name}, every activation has the peak learning rate {min(rates):g}."
+        elif tuned:
+            yield f"For {model.name}, each learning rate is extrapolated from the smaller models, by a power law."
+        else:
+            yield f"In {model.name}, the peak learning rates are {_by_activation(model.variants)}."
+
+
+def _by_activation(variants: Sequence[Variant]) -> str:
+    return join(f"{each.first.recipe.optimizer.lr:g} ({spelled(each.label)})" for each in variants)
+
+
+def _pairing(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
+    seeds = value_range([len(variant.runs) for model in models for variant in model.variants])
+    yield (
+        f"Each activation is trained with {seeds} {'seed' if seeds == '1' else 'seeds'}. Runs with the same seed form "
+        "a pair: they see the same batches, and weights of the same shape start from the same values."
+    )
+    if n_failed := sum(len(variant.failed) for model in models for variant in model.variants):
+        yield f"We do not test an activation with a failed run; {plural(n_failed, 'run')} failed."
+
+
+def _downstream(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
+    hashes = {model.model_hash for model in models}
+    suites = [suite for suite in family.suites if suite.model_hash in hashes and suite.quantity == "score"]
+    descriptions: dict[str, list[str]] = {}
+    for suite in suites:
+        marks = {task: task_marks(part.runs[0]) for task, part in suite.parts.items()}
+        tasks = join(task_title(task) + (f" ({', '.join(marks[task])})" if marks[task] else "") for task in marks)
+        description = f"evaluate {{}} zero-shot on {tasks.replace('{', '{{').replace('}', '}}')}"
+        if suite.measure == "finetune":
+            n_seeds = len({seeds for seeds in suite.rows[0].runs if seeds[0] == suite.rows[0].first.seed})
+            examples = f"{suite.key.train_size} training examples per task and {plural(n_seeds, 'fine-tuning seed')}"
+            description = description.replace("evaluate {} zero-shot", "fine-tune {}") + f", with {examples}"
+        descriptions.setdefault(description, []).append(suite.model)
+    for description, names in descriptions.items():
+        yield f"We {description.format('each run of ' + join(names) if len(names) < len(models) else 'each run')}."
+    if suites:
+        yield "Scores are averaged within each pre-training seed before they are tested."
+
+
+def _test(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
+    tested = [each for each in family.with_derived if each.finding]
+    if not tested:
+        return
+    yield (
+        "We report the loss on held-out documents at the end of training. Differences are tested with two-sided paired "
+        "t-tests over the seeds at the 5% level, with Holm's correction for the comparisons within each model and "
+        "metric, and the 95% confidence intervals are widened to agree with the corrected tests."
+    )
+    if claimed := dict.fromkeys(spelled(each.variant.label) for each in tested if family.claim_of(each)):
+        yield f"Our hypotheses on {join(claimed)} were stated before the runs, and each is tested without correction."

@@ -1,0 +1,50 @@
+"""Finds the study that a command names: by its file or, once it has run or was imported, by its name or folder."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+from actbench.config.reading.resolve import read_chain
+from actbench.config.shipped import find_file, is_shipped
+from actbench.study.reading.snapshot import file_hash
+from actbench.study.record import StudyRecord, read_record
+from actbench.study.schema import Study
+
+
+class Location(NamedTuple):
+    """A study's file, and its folder among the runs. `record` is None if this study has not run there."""
+
+    file: Path
+    folder: Path
+    record: StudyRecord | None
+
+    @property
+    def working_folder(self) -> Path | None:
+        """The working directory of its last run, if that still exists."""
+        folder = self.record and self.record.working_folder_from(self.folder)
+        return folder if folder and folder.is_dir() else None
+
+    @property
+    def is_edited(self) -> bool:
+        """Whether the user has changed the file since the study last ran."""
+        if self.record is None or not self.file.is_file() or self.file.parent.resolve() == self.folder.resolve():
+            return False
+        return file_hash(self.file) != self.record.file_hash
+
+
+def locate(study: Path, runs: Path) -> Location:
+    """A study that has run goes before a shipped one of its name. Raises BadInput if there is neither, nor a file."""
+    for folder in () if study.is_file() else (runs / study, study):
+        record = read_record(folder)
+        if record is not None and not (is_shipped(find_file(study)) and record.working_folder is not None):
+            own_folder = runs / folder.name
+            return Location(_file_of(record, folder), own_folder, read_record(own_folder))
+    data = read_chain(study).data
+    folder = runs / str(data.get("name"))
+    record = read_record(folder)
+    is_its_own = record is not None and record.stated == data.get("record", Study.model_fields["record"].default)
+    return Location(find_file(study), folder, record if is_its_own else None)
+
+
+def _file_of(record: StudyRecord, folder: Path) -> Path:
+    path = (folder / record.file).resolve()
+    return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
