@@ -6,14 +6,15 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from actbench.analysis.curves import X, curves_over_training, slot_curves
+from actbench.analysis.curves import X, curves_over_training, recorded_slots, slot_curves
 from actbench.analysis.model_curves import REFERENCES, chosen_slots, curves_of_files, curves_of_runs, shape
-from actbench.report.figures.activations import between_models, between_slots, drift
-from actbench.report.figures.coefficients import coefficients_table, trajectories
+from actbench.report.figures.activations import between_models, between_slots, drift, plot_by_layer
+from actbench.report.figures.coefficients import coefficients_table, plot_coefficients, trajectories
 from actbench.report.inspection import shapes_table
 from support import fake_runs
 from support.fake_runs import finetuned, log_coefficients
 from support.faults import refusal
+from support.figures import collected
 from support.pretraining import train
 from support.toy_finetuning import finetuned as really_finetuned
 
@@ -95,7 +96,7 @@ def test_models_are_labelled_by_their_differences(tmp_path):
     tuned = [finetuned(tmp_path, parents[0], task, finetune_seed=seed) for task in ("cola", "rte") for seed in (0, 1)]
     for runs, labels in (
         (tuned[:3], ["cola, seeds 0/0", "cola, seeds 0/1", "rte, seeds 0/0"]),
-        ([parents[0], tuned[0]], ["raf, seed 0", "raf, cola, seeds 0/0"]),
+        ([parents[0], tuned[0]], ["raf", "raf, cola"]),
         (parents, [f"raf, {run.id}" for run in parents]),
     ):
         assert [model.label for model in curves_of_runs(runs)] == labels
@@ -172,7 +173,7 @@ def test_coefficients_of_other_tasks_are_neither_dropped_nor_pooled(tmp_path):
     parent = fake_runs.pretrain(tmp_path, "prelu", layers=1)
     runs = [parent, *(finetuned(tmp_path, parent, task) for task in ("cola", "rte"))]
     paths = trajectories([log_coefficients(run, {1: {"layers.0": {"slope": 0.5}}}) for run in runs])
-    assert [path.activation for path in paths] == [f"bert-nano{task}: prelu" for task in ("", " cola", " rte")]
+    assert [path.activation for path in paths] == ["bert-nano: prelu", "cola: prelu", "rte: prelu"]
 
 
 def test_several_sets_of_coefficients_are_averaged(tmp_path):
@@ -183,6 +184,30 @@ def test_several_sets_of_coefficients_are_averaged(tmp_path):
     ):
         run = log_coefficients(fake_runs.pretrain(tmp_path, activation, options=options), {10: {"layers.0": values}})
         assert [path.values[-1] for path in trajectories([run])] == pytest.approx(means)
+
+
+def test_coefficients_per_channel_are_a_band_and_one_row(tmp_path, monkeypatch):
+    run = fake_runs.pretrain(tmp_path, "prelu", options={"sharing": "channel"}, layers=1)
+    slopes = np.array(recorded_slots(run)[0]["final"]["slope"]).ravel()
+    paths = trajectories([log_coefficients(run, {10: {"layers.0": {"slope": slopes.tolist()}}})])
+    (row,) = coefficients_table(paths).rows
+    assert row.values["channels"] == {"min": slopes.min(), "max": slopes.max()}
+    over_training, learned = (collected(monkeypatch, f"figures.{name}") for name in ("coefficients", "activations"))
+    plot_coefficients(paths, tmp_path / "c.svg")
+    plot_by_layer(curves_of_runs([run]), tmp_path / "a.svg")
+    for (panel,), x, factor in ((over_training, 10, 1), (learned, X[0], X[0])):
+        outline = panel.collections[0].get_paths()[0].vertices
+        ends = sorted({y / factor for at, y in outline if at == x})
+        assert ends == pytest.approx([slopes.min(), slopes.max()], rel=1e-5)
+    assert slot_curves(fake_runs.pretrain(tmp_path, "prelu", layers=1))[0].channels is None
+
+
+def test_a_users_coefficient_per_channel_is_summarised_too(tmp_path):
+    """Nothing but its size says that it has one value for each channel."""
+    values = np.linspace(0, 1, fake_runs.WIDTH).tolist()
+    run = log_coefficients(fake_runs.pretrain(tmp_path, "relu", layers=1), {10: {"layers.0": {"gain": values}}})
+    (path,) = trajectories([run])
+    assert (path.values, path.extremes) == (pytest.approx([0.5]), ([0], [1]))
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ from actbench.analysis.findings import compare as compare_observations
 from actbench.analysis.observations import LOSS, Budget, Observation
 from actbench.analysis.speedups import speedups
 from actbench.analysis.verdicts import Policy
+from actbench.report.tables.by_task import suite_tables
 from support import fake_runs
 from support.fake_runs import NOISE
 
@@ -82,6 +83,27 @@ def test_a_failure_does_not_count_if_its_seed_has_a_result(runs):
 def test_a_constant_prediction_voids_its_task_and_the_mean(runs):
     runs[-1].summary["constant_answer"] = {"dev": True}
     assert verdicts(runs) == ["better", "better", "no verdict", "no verdict"]
+
+
+def test_a_control_with_a_constant_prediction_gets_no_verdict(runs, tmp_path):
+    for seed, noise in enumerate(NOISE):
+        parent = fake_runs.pretrain(tmp_path, "gelu", seed, name="brief", layers=1, steps=5)
+        runs += [parent, *(fake_runs.finetune(tmp_path, parent, task, score=0.5 + noise) for task in ("cola", "rte"))]
+
+    def by_row():
+        (table,) = suite_tables(compare(runs, "gelu"))
+        return {row.values["activation"]: row.values.get("verdict") for row in table.rows[1:]}
+
+    assert by_row() == {"raf": "better", "brief": "worse"}
+    runs[-1].summary["constant_answer"] = {"dev": True}
+    assert by_row() == {"raf": "better", "brief": "no verdict"}
+
+
+def test_identical_pairs_are_equivalent_and_leave_a_claim_inconclusive(tmp_path):
+    losses = [5 + noise for noise in NOISE]
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": losses, "relu": losses}, **SMALL)
+    assert verdicts(runs) == ["level"]
+    assert judge(Claim(text="ReLU is better.", activation="relu"), compare(runs, "gelu"))[0] == "not supported"
 
 
 def test_a_score_that_is_not_finite_is_a_divergence(runs):

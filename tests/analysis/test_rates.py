@@ -1,8 +1,8 @@
-"""The learning rate at the vertex of a grid."""
+"""The learning rate at the vertex of a grid, and that of a larger model."""
 
 import pytest
 
-from actbench.analysis.rates import vertex_rate
+from actbench.analysis.rates import extrapolated_rate, vertex_rate
 
 
 @pytest.mark.parametrize(
@@ -20,3 +20,18 @@ from actbench.analysis.rates import vertex_rate
 )
 def test_the_vertex_needs_a_loss_on_each_side_of_the_best(losses, rate):
     assert vertex_rate(losses) == rate
+
+
+@pytest.mark.parametrize(
+    ("rates", "rate"),
+    [
+        ({100: 8e-3, 400: 4e-3}, 2e-3),
+        ({400: 4e-3, 100: 8e-3}, 2e-3),
+        ({100: 4e-3, 400: 4e-3}, 4e-3),
+        ({100: 2e-3, 400: 4e-3}, 4e-3),  # it does not rise
+        ({25: 16e-3, 100: 16e-3, 400: 4e-3}, 2e-3),  # the exponent of all three, from the largest one's value
+        ({100: 9e-3, 400: 7e-3}, 5.44e-3),
+    ],
+)
+def test_a_larger_model_gets_the_learning_rate_of_a_power_law(rates, rate):
+    assert extrapolated_rate(rates, 1600) == rate

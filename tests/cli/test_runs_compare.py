@@ -138,3 +138,10 @@ def test_runs_at_tuned_learning_rates_are_compared_and_no_others_join_them(tmp_p
     assert verdicts_of(tmp_path) == verdicts_of(tmp_path, "--where", "seed<6") == {("raf", "gelu"): "better"}
     (table,) = json.loads(command("compare", "--runs", tmp_path, "-o", tmp_path / "a.svg", "--json").stdout)["tables"]
     assert table["rows"][0]["loss_difference"]["mean"] == pytest.approx(-0.1, abs=1e-3)
+
+
+def test_a_function_that_alone_was_tuned_gets_no_verdict(tmp_path):
+    fake_runs.pairs(tmp_path, layers=1, steps=20, recipe={"optimizer": {"lr": 1e-3}})
+    for activation, verdict in (("raf", "no verdict"), ("gelu", "better")):
+        fake_runs.grid(tmp_path, activation, {1e-3: 5.0, 2e-3: 5.1}, layers=1, steps=20)
+        assert verdicts_of(tmp_path) == {("raf", "gelu"): verdict}

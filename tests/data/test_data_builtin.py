@@ -65,7 +65,7 @@ def test_a_study_keeps_its_runs_on_an_old_text_until_they_would_meet_new_ones(in
     def texts_after_running(activations, messages):
         experiments = [{"recipe": "gpt.yaml", "axes": {**axes, "model.activation.name": activations}}]
         file = study_file(experiments=experiments)
-        with mock.patch("actbench.study.run.write_report"):
+        with mock.patch("actbench.study.record.write_report"):
             assert not carry_out(file, messages=messages).failed
         return {run.info["data"]["hash"] for run in planned(file).finished()}
 

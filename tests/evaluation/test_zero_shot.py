@@ -55,7 +55,7 @@ def test_a_study_scores_its_decoders_and_the_command_finds_the_runs(study_file, 
     assert (over_tasks["mean"], over_tasks["subsets"]) == (pytest.approx(mean), ["lambada", "blimp"])
     assert r"| BLiMP\* | LAMBADA\* | pick | mean |" in report and f"| {100 * mean:.1f} |" in report
     command.zero_shot([parent.id], "pick,lambada,blimp", data, runs=tmp_path / "runs")
-    assert re.search(f"mean of 3 .* {mean:.4f}", capsys.readouterr().out)
+    assert re.search(f"mean of 3 .* {mean:.2%}", capsys.readouterr().out)
     assert messages == "", "nothing is measured again"
     assert pick["headline"] == {"metric": "acc_norm", "value": pick["scores"]["acc_norm"]}
     assert (pick["cut_contexts"], pick["split_continuations"], pick["subset"], lambada["subset"]) == (2, 1, False, True)

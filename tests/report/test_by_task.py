@@ -1,7 +1,6 @@
 """The table with a column for each task: its means, verdicts and controls, and claims about a mean."""
 
 import csv
-import json
 import re
 import shutil
 import subprocess
@@ -111,8 +110,6 @@ def test_a_control_is_a_row_and_the_files_have_the_table(report):
     page = (folder / "report.html").read_text(encoding="utf-8")
     assert 'id="table-tasks-glue-100"' in page and "qqp (subset), mnli" in page
     assert "Only gelu" not in page and "The pairs share" not in page
-    tables = json.loads((folder / "tables.json").read_text(encoding="utf-8"))["tables"]
-    assert tables[0]["title"].startswith("Pre-training"), "scripts find the released tables by position"
 
 
 @pytest.mark.slow

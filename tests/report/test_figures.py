@@ -1,12 +1,13 @@
 """Figures and their commands: what they contain, what they refuse, and that the same runs give the same bytes."""
 
 import json
+import math
 import re
-from xml.etree import ElementTree
 
 import matplotlib
 import numpy as np
 import pytest
+from matplotlib.colors import to_hex
 from matplotlib.text import Text
 from PIL import Image
 
@@ -16,14 +17,20 @@ from actbench.analysis.speedups import Curve
 from actbench.cli.plot import activations
 from actbench.report.figures.colours import KNOWN_COLOURS, colours
 from actbench.report.figures.drawing import LinePanel, line_figure
-from actbench.report.figures.results import loss_chart, mean_curve, plot_curves, plot_differences_over_training
+from actbench.report.figures.results import (
+    Dot,
+    loss_chart,
+    mean_curve,
+    plot_curves,
+    plot_differences_over_training,
+    plot_dots,
+)
+from actbench.report.figures.tuning import plot_tuning
+from actbench.report.spelling import SPELLINGS
 from support import fake_runs
+from support.commands import command
 from support.faults import full_disk, refusal
-
-
-def words(path):
-    """All texts of an SVG figure."""
-    return [str(text.text) for text in ElementTree.parse(path).iter("{http://www.w3.org/2000/svg}text")]
+from support.figures import collected, words
 
 
 @pytest.fixture
@@ -41,14 +48,14 @@ def test_losses_have_one_legend_entry_per_activation_even_of_odd_runs(tmp_path):
     runs[-1].info["recipe"]["name"] = "$x^$ <b>\x01"
     plot_curves(runs, tmp_path / "c.svg")
     odd = "$x^$ <b>\N{REPLACEMENT CHARACTER}: RAF (seed 0, interrupted)"
-    assert {"bert-nano: GELU (2 runs)", odd, "tokens (thousands)"} <= set(words(tmp_path / "c.svg"))
+    assert {"bert-nano: GELU", odd, "tokens (thousands)"} <= set(words(tmp_path / "c.svg"))
 
 
-def test_seeds_are_averaged_over_the_range_that_all_cover():
-    slow, fast = Curve(*np.array([[19, 25, 37], [6.2, 5.8, 5.4]])), Curve(*np.array([[11, 18, 24], [6.3, 5.9, 5.5]]))
+def test_seeds_are_averaged_at_equal_fractions_of_their_training():
+    slow, fast = Curve(*np.array([[20, 30, 40], [6.2, 5.8, 5.4]])), Curve(*np.array([[5, 15, 20], [6.3, 5.9, 5.5]]))
     line = mean_curve("swiglu", "black", [slow, fast])
-    assert line.x.tolist() == [19, 24]
-    assert line.y == pytest.approx([(6.2 + 5.9 - 0.4 / 6) / 2, (6.2 - 0.4 * 5 / 6 + 5.5) / 2])
+    assert line.x.tolist() == [15, 22.5, 30]
+    assert line.y == pytest.approx([(6.2 + 6.1) / 2, (5.8 + 5.9) / 2, (5.4 + 5.5) / 2])
     once = mean_curve("swiglu", "black", [Curve(*np.array([[seconds], [loss]])) for seconds, loss in ((1, 5), (3, 6))])
     (drawn,) = line_figure([LinePanel("", "", "", [once])]).axes[0].lines
     assert (drawn.get_xydata().tolist(), drawn.get_marker()) == ([[2, 5.5]], "o")
@@ -56,10 +63,7 @@ def test_seeds_are_averaged_over_the_range_that_all_cover():
 
 @pytest.fixture
 def drawn(monkeypatch):
-    """Collects the panels of the figures of results, which are not saved."""
-    panels = []
-    monkeypatch.setattr("actbench.report.figures.results.save", lambda figure, _: panels.extend(figure.axes))
-    return panels
+    return collected(monkeypatch, "figures.results")
 
 
 @pytest.mark.parametrize(("steps", "dots"), [(60, [3]), (200, [])])
@@ -90,7 +94,7 @@ def test_runs_without_losses_are_refused_and_the_old_file_stays(run, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("suffix", ["svg", "pdf", "png"])
-def test_the_same_runs_give_the_same_bytes_whatever_the_users_style(run, tmp_path, suffix):
+def test_the_same_runs_give_the_same_bytes_whatever_a_program_has_set(run, tmp_path, suffix):
     a, b = (tmp_path / folder / f"c.{suffix}" for folder in "ab")
     with matplotlib.rc_context({"font.size": 23}):
         plot_curves([run], a)
@@ -184,6 +188,75 @@ def test_options_that_do_not_fit_together_are_refused(run, tmp_path):
     ):
         assert message in refusal(activations, **usual | options)
     assert not list(tmp_path.glob("f.*"))
+
+
+def test_a_function_has_one_colour_whatever_stands_beside_it_and_never_gelus():
+    mine = ("Mine", "activation-1f2e3d4c.py:Mine")
+    companies = [[], ["gelu"], ["raf", "swiglu"], list(SPELLINGS)]
+    in_figures = [colours([mine, *((name, name) for name in others)]) for others in companies]
+    in_figures.append(colours([("Mine", "elsewhere/mine.py:Mine"), ("Mine (matched scale)", "elsewhere/mine.py:Mine")]))
+    assert len({each["Mine"] for each in in_figures}) == 1
+    everyone = colours([*((name, name) for name in SPELLINGS), *((f"f{n}", f"x.py:f{n}") for n in range(30))])
+    assert [label for label, colour in everyone.items() if colour == KNOWN_COLOURS["gelu"]] == ["gelu"]
+
+
+def test_losses_and_differences_of_a_function_have_the_same_colour(drawn, tmp_path):
+    runs = fake_runs.over_seeds(tmp_path, {"mish": [5.0], "tanh": [5.1]}, layers=1)
+    plot_curves(runs, tmp_path / "c.svg", ["tokens"])
+    plot_curves(runs[:1], tmp_path / "c.svg", ["tokens"])
+    plot_dots([Dot("mish", 0.1, (0.0, 0.2), filled=False, text="")], "", tmp_path / "d.svg")
+    together, alone, difference = ({to_hex(line.get_color()) for line in panel.lines} for panel in drawn)
+    assert len(alone) == 1 and alone < together and alone < difference
+
+
+@pytest.mark.parametrize(("panels", "inches"), [(1, 3.25), (2, 6.75), (7, 6.75)])
+def test_a_figure_is_as_wide_as_a_column_or_a_page(panels, inches):
+    assert line_figure([LinePanel("", "", "", [])] * panels).get_figwidth() == inches
+
+
+@pytest.mark.slow
+def test_a_users_matplotlibrc_applies(run, tmp_path, actbench):
+    (tmp_path / "style").mkdir()
+    (tmp_path / "style/matplotlibrc").write_text("font.family: serif\naxes.facecolor: abcdef\nbackend: TkAgg\n")
+    actbench("plot", "curves", run.folder, "-o", "own.svg", check=0, MATPLOTLIBRC=str(tmp_path / "style"))
+    plot_curves([run], tmp_path / "usual.svg")
+    own, usual = ((tmp_path / name).read_text(encoding="utf-8") for name in ("own.svg", "usual.svg"))
+    assert all(word in own and word not in usual for word in ("#abcdef", "DejaVu Serif"))
+
+
+def test_an_interval_that_is_cut_off_ends_in_an_arrow(drawn, tmp_path):
+    intervals = [(-0.02, 0.0), (-0.02, 0.01), (-0.02, 0.02), (-5.0, 0.01), (-5.0, 5.0)]
+    plot_dots([Dot(f"f{n}", -0.01, each, False, "") for n, each in enumerate(intervals)], "", tmp_path / "d.svg")
+    left, right = drawn[0].get_xlim()
+    arrows = [(line.get_marker(), *line.get_xydata()[0]) for line in drawn[0].lines if line.get_marker() in ("<", ">")]
+    assert arrows == [("<", left, 3), ("<", left, 4), (">", right, 4)]
+
+
+@pytest.mark.parametrize(
+    ("x", "end"), [("tokens", 819.2), ("time", 200 * 0.32), ("flops", 819_200 * 2.6e6)], ids=["tokens", "time", "flops"]
+)
+def test_a_mean_curve_ends_at_the_mean_final_loss_on_any_axis(drawn, tmp_path, x, end):
+    """The three seeds take 0.31, 0.32 and 0.33 seconds per step."""
+    fake_runs.over_seeds(tmp_path, {"gelu": [5.0, 5.1, 5.5], "relu": [9.0]}, layers=1)
+    command("plot", "curves", "--runs", tmp_path, "--where", "activation=gelu", "--x", x, "-o", tmp_path / "c.svg")
+    (panel,) = drawn
+    last_x, last_loss = max(panel.lines, key=lambda line: line.get_linewidth()).get_xydata()[-1]
+    assert len({line.get_color() for line in panel.lines}) == 1 and last_loss == pytest.approx(5.2)
+    assert math.log10(end / last_x) / 3 == pytest.approx(round(math.log10(end / last_x) / 3)), "in any unit"
+
+
+def test_plot_curves_takes_names_or_an_expression(run, tmp_path):
+    for options in ([], [run.id, "--where", "seed=0"], ["--where", "seed=1"]):
+        command("plot", "curves", *options, "--runs", tmp_path, "-o", tmp_path / "c.svg", check=2)
+
+
+def test_a_tuned_study_draws_the_loss_against_the_learning_rate(tmp_path, monkeypatch):
+    losses = {"gelu": {4e-3: 5.2, 1e-3: 5.1, 2e-3: 5.0}, "raf": {1e-3: 5.3, 2e-3: 4.9}}
+    grids = [fake_runs.grid(tmp_path, name, losses[name], layers=1, steps=20) for name in losses]
+    panels = collected(monkeypatch, "figures.tuning")
+    plot_tuning(grids, ["optimizer.lr"], {}, tmp_path / "t.svg")
+    drawn = {line.get_color(): list(zip(*line.get_data(), strict=True)) for line in panels[0].lines}
+    assert drawn == {KNOWN_COLOURS[name]: sorted(losses[name].items()) for name in losses}
 
 
 def test_long_titles_neither_overlap_nor_leave_the_figure():

@@ -46,7 +46,7 @@ def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
     summary = (report / "report.md").read_text(encoding="utf-8").partition("# Appendix")[0]
     assert "**Supported.**" in summary and limit in summary
     claim = json.loads((report / "tables.json").read_text(encoding="utf-8"))["claim"]
-    assert (claim["verdict"], claim["short_runs"]) == ("supported", True)
+    assert claim["verdict"] == "supported"
 
 
 def test_no_number_of_tokens_a_parameter_lifts_that_limit(tmp_path):
@@ -56,7 +56,7 @@ def test_no_number_of_tokens_a_parameter_lifts_that_limit(tmp_path):
     family = compare(runs, "gelu")
     claim = claim_text(Claim(text="RAF wins.", activation="raf"), family)
     differences, claims = verdicts_table(family, [claim], 0, {}).to_text().split("\nClaims\n")
-    assert "head start" not in differences and "head start" in claims and not claim.data["short_runs"]
+    assert "head start" not in differences and "head start" in claims
     assert "head start" in verdicts_table(family, [], 0, {}).to_text()
     runs[0].summary["tokens"] //= 2
     assert is_short(runs[0])
@@ -112,13 +112,13 @@ def test_the_set_up_names_every_departure_from_the_family(tmp_path):
     changes = {"positions": "rotary", "attention_start": "local", "norm_placement": "pre", "pooling": "mean"}
     assert dict(cells(model=bert | changes, batch={"sequences": 32, "echo": 0.5}).items() - cells().items()) == {
         "positions": "rotary",
-        "attention at the start": "local (usually random)",
-        "norm placement": "pre (usually post)",
-        "pooling": "mean (usually cls)",
-        "echo (share of sequences that repeat pieces)": "0.5 (usually 0)",
+        "attention at the start": "local",
+        "norm placement": "pre",
+        "pooling": "mean",
+        "echo (share of sequences that repeat pieces)": "0.5",
     }
     decoder = cells(model=bert | {"family": "gpt", "recency_bias": True})
-    assert (decoder["recency bias"], decoder["tied embeddings"]) == ("yes (usually no)", "yes")
+    assert (decoder["recency bias"], decoder["tied embeddings"]) == ("yes", "yes")
 
 
 @pytest.mark.slow
@@ -126,7 +126,8 @@ def test_figures_are_pdf_too_and_only_what_a_paper_shows_is_respelled(report):
     figures = sorted(report.glob("figures/*.svg"))
     assert len(figures) == 3
     for figure in figures:
-        assert figure.with_suffix(".pdf").read_bytes().startswith(b"%PDF")
+        points = re.search(rb"/MediaBox \[ 0 0 ([\d.]+)", figure.with_suffix(".pdf").read_bytes())[1]
+        assert float(points) / 72 in (3.25, 6.75), "the inches of a column or of a page"
         drawing = figure.read_text(encoding="utf-8")
         assert ">ReLU²" in drawing and "relu2" not in drawing
     assert "ReLU$^2$ &" in (report / "tables/pretraining.tex").read_text(encoding="utf-8")

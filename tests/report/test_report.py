@@ -104,23 +104,24 @@ def test_a_model_with_a_long_name_is_reported(tmp_path):
     """A model's name joins those of its recipes, and a file name has at most 255 bytes."""
     runs = [fake_runs.pretrain(tmp_path, "raf", i, name=f"bert-base-openwebtext-seed-{i}", layers=1) for i in range(9)]
     write_report(tmp_path, TEXT, runs, "raf")
-    assert len([*tmp_path.glob("figures/*.svg")]) == 4 and slug("a" * 300) != slug("a" * 301)
+    assert len([*tmp_path.glob("figures/*.svg")]) == 3 and slug("a" * 300) != slug("a" * 301)
 
 
 def test_the_markdown_is_short_before_its_appendix_and_links_every_figure(reported):
     text = (reported / "report.md").read_text(encoding="utf-8")
     short, appendix = text.split("\n# Appendix\n")
     assert re.findall(r"^## (.*)$", short, re.MULTILINE) == PARTS[:-1] and len(short.encode()) <= 6000
-    assert "## Runs, data and environment" in appendix and "paired difference" not in short
+    assert "## Runs, data and environment" in appendix and "Holm p" not in short
     linked = re.findall(r"\]\((figures/[^)]+)\)", text)
     assert {*linked} == {f"figures/{path.name}" for path in reported.glob("figures/*.svg")}
 
 
-def test_every_table_is_a_file_of_each_kind_and_traces_its_numbers_to_runs(reported):
+def test_every_table_is_a_file_and_traces_its_numbers_to_runs(reported):
     data = json.loads((reported / "tables.json").read_text(encoding="utf-8"))
     assert (data["title"], data["baseline"], data["claim"]["verdict"]) == (TEXT.title, "gelu", "cannot be judged")
     tables = [*data["tables"], *data["setup"]]
-    assert len([*reported.glob("tables/*.csv")]) == len([*reported.glob("tables/*.tex")]) == len(tables)
+    as_csv, as_latex = ({file.stem for file in reported.glob(f"tables/*.{suffix}")} for suffix in ("csv", "tex"))
+    assert len(as_csv) == len(tables) and as_csv ^ as_latex == {"runs", "hashes", "data", "hardware", "environment"}
     rows, runs = [row for table in tables for row in table["rows"]], list_runs(reported.parent)
     assert all(row["runs"] and set(row["runs"]) <= {run.id for run in runs} for row in rows)
     assert {row["run"]: row["status"] for row in rows if "status" in row} == {run.id: run.status for run in runs}
@@ -155,16 +156,15 @@ def test_a_run_that_cannot_be_drawn_costs_its_figures_only(tmp_path):
     (run.folder / "activation_inputs.safetensors").write_bytes(b"broken")
     write_report(tmp_path, TEXT, [run], "raf")
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
-    assert page.count("Not drawn:") == 3 and 'aria-label="bert-nano: loss"' in page
+    assert page.count("Not drawn:") == 2 and 'aria-label="bert-nano: loss"' in page
 
 
 @pytest.mark.slow
-def test_runs_with_their_own_rates_are_one_model_and_the_league_keeps_its_place_in_the_json(tmp_path):
+def test_runs_with_their_own_rates_are_one_model(tmp_path):
     rates = {"gelu": 1e-3, "relu": 1e-2, "silu": 1e-2, "mish": 1e-2}
     runs = [fake_runs.pretrain(tmp_path, name, recipe={"optimizer": {"lr": lr}}) for name, lr in rates.items()]
     runs += [fake_runs.similarity(tmp_path, run) for run in runs[:2]]
     write_report(tmp_path, TEXT, runs, "gelu", ["optimizer.lr"])
     assert len([*tmp_path.glob("figures/*adjacent*.svg")]) == 1
-    *_, league, similarity, further = json.loads((tmp_path / "tables.json").read_text())["tables"]
-    assert league["title"].startswith("League"), "newer tables come after it"
-    assert "similarity" in similarity["title"] and further["title"].startswith("Further")
+    league = csv.DictReader((tmp_path / "tables/league.csv").read_text(encoding="utf-8").splitlines())
+    assert {row["activation"]: float(row["chosen.optimizer.lr"]) for row in league} == rates

@@ -119,7 +119,8 @@ def test_the_runs_are_described_by_size_and_text(tmp_path):
     parts = [{"source": "files", "files": ["own.txt"], "weight": 3.0}, {"source": "builtin", "weight": 1.0}]
     run.info["recipe"]["corpus"] = {"source": "mixture", "parts": parts}
     size, corpus = describe_runs([run])
-    assert "434,816 parameters (234,567 per token" in size and "75 % the files own.txt and 25 % the built-in" in corpus
+    assert "434,816 parameters (234,567 per token" in size
+    assert "75 % the corpus in own.txt and 25 % the built-in" in corpus
 
 
 def test_a_large_study_on_real_text_has_only_the_caveat_on_learning_rates(tmp_path):

@@ -85,7 +85,7 @@ def test_runs_list_marks_a_constant_answer_beside_its_score(tmp_path, capsys):
     gc.enable()  # the command turns it off
     assert [line.split() for line in capsys.readouterr().out.splitlines()[2:]] == [
         ["pretrain", "-"],
-        ["finetune", "0.5000", "†"],
+        ["finetune", "50.00%", "†"],
     ]
 
 
@@ -102,7 +102,7 @@ def test_latex_has_the_model_the_metrics_and_the_note_which_the_terminal_prints_
 @pytest.mark.slow
 def test_a_figure_names_its_measure_and_a_model_of_one_step_has_no_chart(report):
     folder, _ = report
-    assert "loss minus the baseline" in (folder / "figures/overview.svg").read_text("utf-8")
+    assert "Δ loss (nats)" in (folder / "figures/overview.svg").read_text("utf-8")
     assert [file.name for file in folder.glob("figures/*-loss.svg")] == ["bert-nano-loss.svg"]
 
 

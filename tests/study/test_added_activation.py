@@ -103,8 +103,9 @@ def test_finished_runs_are_reused_and_every_command_takes_the_option(study_file,
         done = command("study", name, path, "--add", MINE)
         assert "2 finished" in done.stdout + done.stderr
     assert "x_tanh" in (runs / "small/report.html").read_text()
-    assert "left out" not in command("study", "status", path, "--add", f"./{MINE}").stderr
-    assert f"is now left out (give --add {MINE} again" in " ".join(command("study", "plan", path).stderr.split())
+    for words in ([], ["--add", f"./{MINE}"]):
+        plan = json.loads(command("study", "plan", path, *words, "--json").stdout)
+        assert (plan["runs"], plan["finished"]) == (2, 2), "the study keeps the function, and has it once"
 
 
 def test_set_and_extends_lead_to_it(study_file, write):

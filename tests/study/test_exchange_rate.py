@@ -20,7 +20,7 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
     path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", ["gelu", "relu"], range(6))])
     outcome = carry_out(path)
     tables = json.loads((outcome.report.parent / "tables.json").read_text())["tables"]
-    (row,) = tables[-1]["rows"]
+    (row,) = (row for table in tables for row in table["rows"] if "shorter_runs" in row)
     graph = planned(path)
     losses = {"gelu": 0.0, "relu": 0.0}
     for run in graph.compared(graph.finished()):
@@ -35,7 +35,7 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
 
 @pytest.mark.slow
 def test_the_shorter_runs_take_the_baselines_tuned_rate_and_follow_only(tiny_recipe, study_file, monkeypatch):
-    monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
     monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
     tiny_recipe("gpt", **LEARNS)
     grid = {"grid": {"optimizer.lr": [1e-4, 2e-4]}, "extend_grid": True}
@@ -56,7 +56,7 @@ def test_a_budget_in_minutes_has_no_exchange_rate(tiny_recipe, study_file):
 @pytest.mark.slow
 def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_path, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
     recipe = tiny_recipe("gpt", **LEARNS)
     summary = actbench.try_activations("raf", against="gelu", recipe=recipe, folder=tmp_path / "runs")
     (sentence,) = summary.worth

@@ -16,7 +16,7 @@ from actbench.store import Run, claim, list_runs
 from actbench.study import tasks
 from actbench.study.estimate import estimate
 from actbench.study.launchers.local import LocalLauncher
-from actbench.study.scheduler import _summary
+from actbench.study.scheduler import TaskEnded, _summary
 from actbench.study.selection import select
 from actbench.study.tasks import TaskResult
 from actbench.training.runtime import hardware
@@ -45,7 +45,7 @@ def launcher(tmp_path):
 @pytest.fixture
 def no_report():
     """Saves the second that a report takes."""
-    with mock.patch("actbench.study.run.write_report") as write_report:
+    with mock.patch("actbench.study.record.write_report") as write_report:
         yield write_report
 
 
@@ -207,6 +207,20 @@ def test_a_result_that_is_not_finite_is_printed_as_such(tmp_path):
     evaluated = fake_runs.perplexity(tmp_path, fake_runs.pretrain(tmp_path))
     evaluated.summary["headline"]["value"] = None
     assert _summary([evaluated]) == "perplexity not finite"
+
+
+def test_only_a_score_is_printed_in_percent(tmp_path):
+    parent = fake_runs.pretrain(tmp_path, layers=1, steps=20)
+    tuned, evaluated = fake_runs.finetune(tmp_path, parent, score=0.5), fake_runs.perplexity(tmp_path, parent)
+    assert _summary([tuned]) == "accuracy 50.00%"
+    shown = command("runs", "show", evaluated.folder).stdout
+    assert [line for line in (_summary([evaluated]), *shown.splitlines()) if "%" in line] == []
+
+
+def test_a_progress_line_breaks_only_between_words():
+    line = "[1/2] pretrain an-encoder-of-my-lecture-notes-poly_norm-s0-0123abcd: validation loss 5.0 after 3 s"
+    lines = TaskEnded.to_text(mock.Mock(__str__=lambda _: line), 40).splitlines()
+    assert len(lines) > 1 and " ".join(lines).split() == line.split()
 
 
 def test_a_full_disk_fails_a_task_without_a_traceback(study, launcher, capsys):

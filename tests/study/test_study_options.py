@@ -7,12 +7,13 @@ import pytest
 
 from actbench.config.shipped import find_file
 from actbench.report.page import StudyText, write_report
+from actbench.store import list_runs
 from actbench.study import Changes, load_study, open_study, run_study
 from actbench.study.reading.remembered import remember
 from support import fake_runs
 from support.commands import command
 from support.paths import ROOT
-from support.studies import Here, carry_out, experiment
+from support.studies import Here, carry_out, experiment, finetuning
 
 RUNS = Path("runs")
 
@@ -46,25 +47,41 @@ def test_namesakes_are_told_apart_by_their_files_and_the_report_remembers_them(s
     remember(changes, path, RUNS / "small")
     ending = run_study(open_study(path, RUNS, changes=changes), Here(RUNS)).verdicts.to_text(200)
     (monday,) = [run.name for run in RUNS.glob("*-act-*") if "relu" in next(run.glob("*.py")).read_text()]
-    rows = json.loads((RUNS / "small/tables.json").read_text())["tables"][0]["rows"]
+    tables = json.loads((RUNS / "small/tables.json").read_text())["tables"]
+    rows = next(table["rows"] for table in tables if table["title"].startswith("Pre-training"))
     (label,) = [row["activation"] for row in rows if monday in row["runs"]]
     assert f"{label} is monday.py:act." in ending and "is friday.py:act." in ending
 
-    done = command("study", "report", path)
-    assert "3 finished runs" in done.stderr and "--set budget.steps=3 --add monday.py:act --add friday" in done.stderr
-    assert "0 finished" not in command("study", "status", path).stdout
+    assert json.loads(command("study", "report", path, "--json").stdout)["finished"] == 3
+    done = command("study", "status", path, "--json")
+    assert json.loads(done.stdout)["counts"] == {"finished": 3}
+    assert "--set budget.steps=3 --add monday.py:act --add friday" in done.stderr
     command("study", "report", path, "--set", "budget.steps=4", check=2)
 
 
 @pytest.mark.slow
-def test_a_run_remembers_its_options_until_the_next_one(study_file, monkeypatch):
+def test_a_run_without_the_last_set_is_refused_unless_it_retries(study_file, monkeypatch):
     path = study_file(experiments=[experiment(activations=["gelu"])])
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     command("study", "run", path, "--set", "budget.steps=3")
-    command("study", "run", path, "--only", "typo", check=2)
-    assert "as the study last ran: --set budget.steps=3" in command("study", "report", path).stderr
+    command("study", "run", path, "--set", "budget.steps=4", "--only", "typo", check=2)
+    assert "--set budget.steps=3" in command("study", "run", path, check=2).stderr
+    command("study", "run", path, "--retry")
+    assert [run.summary["steps"] for run in list_runs(RUNS)] == [3]
+    (RUNS / "small/options-study.json").unlink()
     command("study", "run", path)
-    assert "last ran" not in command("study", "report", path).stderr
+    assert sorted(run.summary["steps"] for run in list_runs(RUNS)) == [2, 3]
+
+
+@pytest.mark.slow
+def test_a_run_keeps_the_last_add_and_data(study_file, monkeypatch, tmp_path):
+    (glue := tmp_path / "glue").mkdir()
+    follow_up = finetuning(glue) | {"data": "elsewhere"}
+    path = study_file(experiments=[experiment(activations=["gelu"], follow_ups=[follow_up])])
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
+    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    for words, n_runs in ((["--add", "monday.py:act", "--data", "glue=glue"], 4), ([], 4), (["--add", "relu"], 6)):
+        assert json.loads(command("study", "run", path, *words, "--json").stdout)["finished"] == n_runs
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ from actbench.study.status import status
 from support.commands import command
 from support.fake_runs import reseal
 from support.studies import carry_out, experiment, finetuning, planned
+from support.terminal import in_terminal
 
 STEPS, TOKENS_PER_STEP = 4, 8 * 32
 
@@ -97,7 +98,7 @@ def test_the_status_shows_every_state(path, monkeypatch, capfd):
     assert status(study)[0].state == "interrupted"
     with claim(raf.folder) as writer:
         writer.fail("no room")
-    monkeypatch.setattr("actbench.study.run.write_report", mock.Mock())
+    monkeypatch.setattr("actbench.study.record.write_report", mock.Mock())
     monkeypatch.setattr("actbench.cli.study.sleep", lambda seconds: carry_out(path))
     assert f"{raf.id}: no room" in command("study", "status", path, "--watch").stdout
     table = capfd.readouterr().out
@@ -124,7 +125,7 @@ def test_runs_with_like_names_are_labelled_by_what_differs(path, study_file):
     rates = {"model.activation.name": ["poly_norm"], "seed": [1], "optimizer.lr": [5e-4, 1e-3]}
     path = study_file(experiments=[{"recipe": "bert.yaml", "axes": axes} for axes in (norms, rates)])
     assert [line.label for line in status(planned(path))] == ["", "order=2", "", "lr=0.0005", "lr=0.001"]
-    assert all(" order=2 " in command("study", name, path).stdout for name in ("plan", "status"))
+    assert " order=2 " in command("study", "status", path).stdout
 
 
 def test_every_follow_up_has_its_own_title_and_a_log_whose_name_needs_no_quotes():
@@ -135,3 +136,29 @@ def test_every_follow_up_has_its_own_title_and_a_log_whose_name_needs_no_quotes(
         assert list(follow_up_titles(follow_ups).values()) == [f"eval perplexity{label}" for label in labels]
     names = {log_name(tasks.Task(title, ())) for title in (*titles, "a;b", "a/b", "a_b")}
     assert len(names) == len(titles) + 3 and all(re.fullmatch(r"[a-z0-9_.,+=-]+", name) for name in names)
+
+
+def test_a_plan_has_a_row_for_each_model_and_job_however_many_runs_there_are(path, study_file):
+    many = experiment(seeds=range(10), grid={"optimizer.lr": [1e-3, 2e-3]}, follow_ups=[{"eval": "perplexity"}])
+    lines = in_terminal("study", "plan", study_file(experiments=[many])).splitlines()
+    assert re.findall(r" 0/(\d+) ", "\n".join(lines)) == ["4", "20", "20"]
+    assert len(lines) < 15 and max(map(len, lines)) <= 80
+
+
+@pytest.mark.parametrize(("steps", "repeats"), [(4, False), (4000, True)])
+def test_a_plan_says_how_often_the_corpus_repeats(path, tiny_recipe, steps, repeats):
+    tiny_recipe("bert", budget={"steps": steps})
+    epochs = steps * TOKENS_PER_STEP / planned(path).nodes[0].plan.facts()["training_tokens_available"]
+    parts = json.loads(command("study", "plan", path, "--json").stdout)["parts"]
+    assert [part["epochs"] for part in parts] == [pytest.approx(epochs), None, None] * 2
+    assert (f"{epochs:.3g} epochs" in " ".join(command("study", "plan", path).stdout.split())) == repeats
+
+
+def test_a_plan_counts_the_tokens_of_a_corpus_on_the_hub_without_asking_the_hub(path, study_file, monkeypatch):
+    monkeypatch.setattr("actbench.data.hub._commit", hub := mock.Mock(side_effect=ConnectionError))
+    on_glue = {"finetune": "glue", "tasks": ["rte"], "seeds": [0]}
+    tuned = experiment(seeds=range(3), grid={"optimizer.lr": [1e-3, 2e-3]}, follow_ups=[on_glue])
+    for corpus in ({"source": "hub", "dataset": "a/b", "max_tokens": 20_000}, None):  # or only the task is there
+        axes = tuned["axes"] | ({"corpus": [corpus]} if corpus else {})
+        plan = json.loads(command("study", "plan", study_file(experiments=[tuned | {"axes": axes}]), "--json").stdout)
+        assert (plan["runs"], plan["tokens"]) == (4 + 6 + 6, 10 * STEPS * TOKENS_PER_STEP) and not hub.called

@@ -8,6 +8,7 @@ import numpy as np
 from safetensors.numpy import save_file
 
 from actbench.activations import create
+from actbench.analysis.grids import GRID_SEED
 from actbench.store import FINDINGS, Run, claim, identity_hash
 from actbench.store.atomic import write_json
 
@@ -28,6 +29,7 @@ def pretrain(
     family="bert",
     layers=4,
     steps=200,
+    parameters=434_816,
     options=None,
     loss=None,
     finished=True,
@@ -46,7 +48,7 @@ def pretrain(
     folder = root / f"{name}-{identity_hash({'recipe': full})}"
     final = loss if loss is not None else 5.0 + GAIN.get(activation, 0.0) + _luck(activation, seed)
     with mock.patch("os.fsync"), claim(folder) as writer:  # waiting for the disk would double the time
-        writer.describe(_pretrain_info(full, activation))
+        writer.describe(_pretrain_info(full, activation, parameters))
         if copy_of_own is not None:
             (folder / OWN).write_text(copy_of_own, encoding="utf-8")
         _log(writer, final, steps, seed)
@@ -64,6 +66,13 @@ def over_seeds(root, losses, **more):
 def pairs(root, shift=-0.05, seeds=6, **more):
     """GELU at 5 nats, and RAF that differs from it by `shift` and a little noise."""
     return over_seeds(root, {"gelu": [5.0] * seeds, "raf": [5.0 + shift + noise for noise in NOISE[:seeds]]}, **more)
+
+
+def grid(root, activation, losses, **more):
+    """An activation's tuning runs. `losses` are by learning rate."""
+    recipes = [{"optimizer": {"lr": lr}} for lr in losses]
+    pairs = zip(recipes, losses.values(), strict=True)
+    return [pretrain(root, activation, GRID_SEED, loss=loss, recipe=recipe, **more) for recipe, loss in pairs]
 
 
 def finetune(
@@ -198,15 +207,15 @@ def _recipe(name, activation, seed, layers, steps, options):
     }
 
 
-def _pretrain_info(recipe, activation):
+def _pretrain_info(recipe, activation, parameters):
     learnable = {"raf": 40, "poly_norm": 16, "poly_relu": 16}.get(activation, 0)
-    counts = {"parameters": 434_816 + learnable, "activation_parameters": learnable}
+    counts = {"parameters": parameters + learnable, "activation_parameters": learnable}
     libraries = {"torch": "2.12.0", "numpy": "2.3.0"}
     return {
         "kind": "pretrain",
         "recipe": recipe,
         "data": {"corpus": "builtin", "hash": "c0ffee12", "documents": 5120, "train_tokens": 3_400_000},
-        "model": {**counts, "parameters_ratio_to_gelu": 1 + learnable / 434_816, "flops_per_token": 2.6e6},
+        "model": {**counts, "parameters_ratio_to_gelu": 1 + learnable / parameters, "flops_per_token": 2.6e6},
         "hardware": {"device": "cpu", "precision": "fp32", "compiled": False, "threads": 2},
         "environment": {"actbench": "0.1.0", "python": "3.11.2", "libraries": libraries},
     }

@@ -21,6 +21,7 @@ pretraining:
   ladder/4: ladder-4-gelu-s0-499cfe2d
   ladder/5: ladder-5-gelu-s0-c1bfa1b2
   nano/bert-local: bert-nano-local-gelu-s0-3d370a8f
+  nano/bert-sizes: bert-sizes-gelu-s0-e17d3e2d
   nano/bert-pairs: bert-pairs-gelu-s0-5273d3a9
   nano/bert-pairs-long: bert-pairs-long-gelu-s0-dd48b915
   nano/bert: bert-nano-gelu-s0-68ab7f2f
@@ -34,6 +35,7 @@ pretraining:
   polycom/dense-nano: polycom-dense-nano-poly_norm-s0-d51da09c
   polycom/dense-paper-swiglu: polycom-1b-swiglu-s0-a3c25974
   polycom/dense-paper: polycom-1b-poly_norm-s0-c7a04dc4
+  polycom/dense-sizes: dense-sizes-swiglu-s0-9d809aea
   polycom/dense-tuned: dense-tuned-swiglu-s0-76819d93
   polycom/dense-tuned-muon: dense-tuned-muon-swiglu-s0-533c497a
   polycom/dense-quiet: polycom-dense-quiet-poly_norm-s0-384db8f5

@@ -41,7 +41,7 @@ def tiny_ladder(tiny_recipe, write, monkeypatch):
     for constant, value in {"TIMED_STEPS": 1, "TIMED_RUNG_STEPS": 1, "START_S": 54}.items():
         monkeypatch.setattr(timing, constant, value)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
 
 
 @pytest.mark.slow
@@ -59,7 +59,9 @@ def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_
     assert {row["model"] for row in report["results"]} == {"tiny-gpt", "rung-2"} and "--rungs 2" in report["command"]
     assert json.loads(command(*shlex.split(report["command"])[1:], "--json").stdout) == report
     (folder,) = Path("runs").glob("try-*")
-    assert (folder / "ladder.svg").read_text().count('<g id="xtick_') == 2 * 2
+    assert (folder / "ladder.svg").read_text().count('<g id="xtick_') == 2
+    (slope,) = report["scaling"]
+    assert [size["model"] for size in slope["sizes"]] == ["tiny-gpt", "rung-2"] and slope["seeds"] == 2
 
     stored = {path: path.read_bytes() for path in folder.glob("*.*")}
     lower = command(*words, 8)

@@ -36,13 +36,17 @@ def difference(mean, noise=0.002, pairs=6):
 
 @pytest.fixture(scope="module")
 def result(tmp_path_factory):
-    """Makes SiLU's result from its two differences."""
-    runs = fake_runs.over_seeds(tmp_path_factory.mktemp("runs"), {"gelu": [4.0], "silu": [4.1]})
-    _, silu = compare(runs, "gelu").pretraining
-    facts = {"model": "m", "text": "silu", "variant": silu.variant, "matched": silu.variant, "loss": silu.value}
-    facts |= {"caveat": "", "baseline_caveat": "", "times_fewer_tokens": None}
+    """Makes SiLU's result from its two differences. Each setting has a larger model, as on a ladder."""
+    of_setting = {}
+    for i, setting in enumerate(SETTINGS):
+        losses = {"gelu": [4.0], "silu": [4.1]}
+        runs = fake_runs.over_seeds(tmp_path_factory.mktemp("runs"), losses, parameters=434_816 * 4**i)
+        _, of_setting[setting] = compare(runs, "gelu").pretraining
 
     def make(written, matched, setting=SETTINGS[0]):
+        silu = of_setting[setting]
+        facts = {"model": "m", "text": "silu", "variant": silu.variant, "matched": silu.variant, "loss": silu.value}
+        facts |= {"caveat": "", "baseline_caveat": "", "times_fewer_tokens": None}
         scale = {"scale": Scale(1.722, 0.5789), "baseline_scale": UNSCALED}
         noise = np.roll(NOISE, SETTINGS.index(setting)) / np.std(NOISE, ddof=1)  # not the same luck in every setting
         by_seed = dict(enumerate(matched.mean + matched.sd * noise))
@@ -240,14 +244,13 @@ def test_a_failure_on_the_top_rung_keeps_the_lower_ones_and_recommends_nothing(r
     assert sentence.endswith("better at its best rate and at 4 times the tokens.")
 
 
-@pytest.mark.parametrize("plot", [figure.plot_ladder, figure.plot_thorough])
-def test_a_figure_leaves_out_what_rests_on_survivors(result, monkeypatch, plot):
+def test_a_figure_leaves_out_what_rests_on_survivors(result, monkeypatch):
     sound = result(difference(-0.03), difference(-0.03))
     lucky = result(difference(-0.5), difference(-0.5), SETTINGS[1])
     lucky = replace(lucky, failures=(Failures("silu", 1, 6, diverged=True, only_as_written=False),))
     saved = []
     monkeypatch.setattr(figure, "save", lambda drawn, path: saved.append(drawn))
-    plot([sound, lucky], "gelu", 0.01, Path("unwritten.svg"))
+    figure.plot_settings([sound, lucky], "gelu", 0.01, Path("unwritten.svg"))
     lines = [line for axes in saved[0].axes for line in axes.lines]
     coordinates = {round(value, 2) for line in lines for value in line.get_xydata().flat}
     assert -0.03 in coordinates and -0.5 not in coordinates

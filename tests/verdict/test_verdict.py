@@ -342,3 +342,13 @@ def test_memory_does_not_grow_with_a_log(name, head, line, tail):
         tracemalloc.stop()
         assert (run.step, run.value) == (steps, 3.25)
     assert peaks[1] < peaks[0] + 50_000
+
+
+def test_a_log_that_is_cut_off_by_a_traceback_has_crashed():
+    traceback = 'Traceback (most recent call last):\n  File "train.py", line 9, in <module>\nRuntimeError: no memory\n'
+    write_examples(HERE, tail=traceback)
+    assert_paired(verdict()[1])  # after the last step, it does no harm
+    cut_off = "".join(log(3.28).splitlines(keepends=True)[:3])
+    for ending, expected in (("", "better"), (traceback, "runs failed")):
+        Path("logs/mine/seed3.txt").write_text(cut_off + ending)
+        assert json.loads(command("verdict", *FOLDERS, "--json").stdout)["results"][-1]["verdict"] == expected

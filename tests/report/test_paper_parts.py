@@ -1,0 +1,209 @@
+"""What goes into a paper unedited: the main table, the methods paragraph and the hyperparameters."""
+
+import csv
+import re
+import shutil
+import subprocess
+from itertools import product
+
+import numpy as np
+import pytest
+from pylatexenc.latexencode import get_builtin_uni2latex_dict
+from scipy import stats
+
+from actbench.activations import get
+from actbench.analysis.comparisons import compare
+from actbench.report.methods import Formula, Methods, methods
+from actbench.report.numbers import NOTHING, Bold
+from actbench.report.page import StudyText, write_report
+from actbench.report.spelling import SPELLINGS
+from actbench.report.tables.costs import cost_table
+from actbench.report.tables.latex import latex
+from actbench.report.tables.main import main_table
+from actbench.report.tables.setup import setup_tables
+from support import fake_runs
+from support.fake_runs import NOISE
+from support.pretraining import train
+
+RATE = ["optimizer.lr"]
+RATES = {"gelu": 1e-3, "raf": 2e-3}
+SMALL = {"layers": 1, "steps": 20}
+needs_latex = pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex (texlive-latex-recommended)")
+
+
+@pytest.fixture(scope="module")
+def runs(tmp_path_factory):
+    """RAF wins in the BERT and loses in the larger GPT. GELU has the better scores, and each its own learning rate."""
+    root, runs = tmp_path_factory.mktemp("runs"), []
+    models = {"a-gpt": (0.1, {"family": "gpt", "parameters": 900_000}), "the-bert": (-0.1, {})}
+    for name, activation, (seed, noise) in product(models, RATES, enumerate(NOISE)):
+        shift, more = models[name]
+        loss, score = (5.0, 0.7) if activation == "gelu" else (5 + shift + noise, 0.6 + noise)
+        recipe = {"optimizer": {"lr": RATES[activation], "weight_decay": 0.07}, "batch": {"sequences": 13}}
+        runs.append(
+            run := fake_runs.pretrain(root, activation, seed, name=name, loss=loss, recipe=recipe, **SMALL, **more)
+        )
+        if name == "the-bert":
+            runs += [
+                fake_runs.finetune(root, run, task, score=score + plus) for task, plus in (("rte", 0), ("cola", 0.1))
+            ]
+    return runs
+
+
+@pytest.fixture(scope="module")
+def grids(runs):
+    """GELU's best learning rate is the lowest that was tried, and RAF's is not."""
+    losses = {"gelu": {1e-3: 5.0, 2e-3: 5.1, 8e-3: 5.2}, "raf": {1e-3: 5.1, 2e-3: 5.0, 8e-3: 5.2}}
+    root = runs[0].folder.parent
+    models = {"a-gpt": {"family": "gpt", "parameters": 900_000}, "the-bert": {}}
+    return [
+        fake_runs.grid(root, each, losses[each], name=name, **SMALL, **models[name])
+        for name in models
+        for each in losses
+    ]
+
+
+def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_smallest(runs):
+    table = main_table(compare(runs, "gelu", RATE), RATE)
+    assert table.groups == [("", 1), ("the-bert (0.43 M)", 5), ("a-gpt (0.9 M)", 4)]
+    gelu, raf = (row.cells for row in table.rows)
+    low, high = stats.ttest_1samp(np.array(NOISE) - 0.1, 0).confidence_interval()
+    milliseconds = f"{1000 * runs[0].recipe.tokens_per_step / 13_000:.0f}"
+    assert gelu[:6] == ("gelu", "5.000", "baseline", "0.001", milliseconds, "75.0")
+    assert raf[:6] == ("raf", "4.900", f"−0.100* [−{-low:.3f}, −{-high:.3f}]", "0.002", milliseconds, "65.0")
+    assert [[i for i, cell in enumerate(row) if isinstance(cell, Bold)] for row in (gelu, raf)] == [[5, 6], [1]]
+    assert re.findall(r"\\textbf\{([\d.]+)\}", table.to_latex()) == ["75.0", "5.000", "4.900"]
+    assert re.findall(r"\*\*([\d.]+)\*\*", table.to_markdown()) == ["75.0", "5.000", "4.900"]
+    rows = list(csv.DictReader(table.to_csv().splitlines()))
+    assert [row["verdict"] for row in rows] == ["", "better", "", "worse"]
+
+
+@pytest.mark.parametrize(("noise", "loss"), [(0.1, "5.1235"), (1, "5.123"), (2, "5.12"), (20, "5.1")])
+def test_the_digits_follow_the_width_of_the_interval(tmp_path, noise, loss):
+    """The interval is 0.022 times the `noise` wide."""
+    losses = {"gelu": [5.12346] * 6, "relu": [5.0 + noise * each for each in NOISE]}
+    gelu, relu = main_table(compare(fake_runs.over_seeds(tmp_path, losses, **SMALL), "gelu")).rows
+    assert gelu.cells[1] == loss and list(map(len, re.findall(r"\d\.\d+", relu.cells[2]))) == [len(loss)] * 3
+
+
+def test_the_main_table_shows_no_difference_of_survivors(tmp_path):
+    runs = fake_runs.pairs(tmp_path, **SMALL)
+    runs.append(fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "raf", 6, finished=False, **SMALL)))
+    _, raf = main_table(compare(runs, "gelu")).rows
+    assert not re.search(r"\d", raf.cells[2])
+
+
+def test_the_methods_have_the_values_of_the_runs(runs, grids):
+    paragraph = methods(compare(runs, "gelu", RATE), grids)
+    values = ["1 layer,", "width 64", "4 heads", "0.43 M", "0.9 M", "20 steps", "13 sequences", "2,048", "decay 0.07"]
+    values += ["fp32", "0.001 to 0.008", "6 seeds", "CoLA", "RTE", "300 training examples", "Holm", "built-in corpus"]
+    for text in (paragraph.to_markdown(), paragraph.to_latex()):
+        assert [value for value in values if value not in text] == []
+        assert f"${get('raf').formula}$" in text and text.index("the-bert") < text.index("a-gpt")
+        assert "vertex" not in text and "extrapolated" not in text
+    untuned = methods(compare(runs, "gelu", RATE), []).to_markdown()
+    assert "0.001 (GELU) and 0.002 (RAF)" in untuned and "grid" not in untuned
+
+
+def test_the_methods_quote_a_users_function_from_the_runs_copy(tmp_path):
+    code = 'def my_act(x):\n    """Mine."""\n    return x * x.abs() ** 0.5\n'
+    paragraph = methods(
+        compare([fake_runs.pretrain(tmp_path, f"{fake_runs.OWN}:my_act", copy_of_own=code)], "gelu"), []
+    )
+    assert "`x * x.abs() ** 0.5`" in paragraph.to_markdown() and r"my\_act" in paragraph.to_latex()
+
+
+DECLARING = """from actbench.activations import Activation
+
+
+class Cubed(Activation):
+    formula = "x^3"
+
+    def compute(self, x):
+        return x**3
+"""
+
+
+def test_a_run_records_the_formula_of_a_users_activation(tiny_recipe, write):
+    file = write(DECLARING, "cubed.py").resolve()
+    run = train(tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1, "activation": {"name": f"{file}:Cubed"}}))
+    file.unlink()
+    assert "$x^3$" in methods(compare([run], "gelu"), []).to_latex()
+
+
+def test_the_hyperparameters_have_a_dash_only_where_a_setting_does_not_apply(runs, tmp_path):
+    model = runs[0].info["recipe"]["model"] | {"n_kv_heads": 2, "qk_norm": True}
+    recipe = {"model": model, "corpus": {"source": "files", "files": ["notes.txt"]}}
+    others = [
+        fake_runs.pretrain(tmp_path, "raf", seed, name="other", parameters=10**6, recipe=recipe) for seed in (3, 8)
+    ]
+    for run in others:
+        run.info["recipe"]["model"] = model | {"activation": {"name": "raf"}}
+    table, _ = setup_tables(compare(runs + others, "gelu", RATE))
+    assert [column.title for column in table.columns[1:]] == ["the-bert", "a-gpt", "other"]
+    cells = {setting: of_models for setting, *of_models in (row.cells for row in table.rows)}
+    assert cells["corpus"] == ["built-in", "built-in", "notes.txt"] and cells["seeds"] == ["0 to 5", "0 to 5", "3, 8"]
+    assert cells["key/value heads"][1:] == ["4", "2"] and cells["norm of queries and keys"][1:] == ["no", "yes"]
+    assert {setting for setting in cells if NOTHING in cells[setting]} <= {
+        "key/value heads",
+        "norm of queries and keys",
+    }
+
+
+def test_the_loss_at_equal_time_is_that_of_a_slower_function_part_of_the_way(tmp_path):
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0, 5.2, 5.4], "raf": [4.8, 4.9, 5.0]}, layers=1)
+    for run in runs[3:]:  # half as fast, and one run on a busy machine
+        run.summary["tokens_per_second"] /= 2 if run.seed else 9
+    halfway = [
+        row["loss"] for run in runs[3:] for row in run.metrics() if (row["kind"], row["step"]) == ("validation", 100)
+    ]
+    gelu, raf = (row.values["at_equal_time"] for row in cost_table(compare(runs, "gelu")).rows)
+    assert gelu == pytest.approx({"seconds": 819_200 / 13_000, "validation_loss": 5.2})
+    assert raf == pytest.approx({"seconds": 819_200 / 13_000, "validation_loss": np.mean(halfway)})
+
+
+def test_a_best_learning_rate_at_the_edge_of_its_grid_is_named_on_the_last_screen(runs, grids, tmp_path):
+    of_gpt = [run for run in runs if run.recipe.name == "a-gpt"]
+    ending = write_report(tmp_path, StudyText("Title", ""), of_gpt, "gelu", RATE, tried=grids[:2]).to_text(500)
+    (note,) = (line for line in ending.splitlines() if "edge" in line)
+    assert "gelu (0.001)" in note and "raf" not in note
+
+
+def test_a_note_keeps_the_users_spelling(tmp_path):
+    note = "The raf of our gelu paper"
+    write_report(tmp_path, StudyText("Title", "", note=note), fake_runs.pairs(tmp_path, seeds=2, **SMALL), "gelu")
+    for name in ("main", "setup", "pretraining-differences"):
+        assert note in (tmp_path / f"tables/{name}.tex").read_text(encoding="utf-8")
+    assert "RAF &" in (tmp_path / "tables/main.tex").read_text(encoding="utf-8")
+
+
+def assert_compiles(folder, packages, *sources):
+    preamble = rf"\documentclass[twocolumn]{{article}}\usepackage{{{packages}}}\begin{{document}}"
+    (folder / "paper.tex").write_text("\n\n".join([preamble, *sources, r"\end{document}"]), encoding="utf-8")
+    command = ["pdflatex", "-interaction=nonstopmode", "-draftmode", "paper.tex"]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, errors="replace", check=False)
+    assert done.returncode == 0, re.findall(r"^!.*\n.*\n.*", done.stdout, re.MULTILINE)[:10]
+
+
+@pytest.mark.slow
+@needs_latex
+@pytest.mark.parametrize("packages", ["booktabs", "booktabs,amsmath,amssymb"])
+def test_any_character_compiles(tmp_path, packages):
+    characters = [*map(chr, range(32, 127)), *map(chr, get_builtin_uni2latex_dict()), *"激活函数🙂"]
+    assert_compiles(tmp_path, packages, *(latex(f"a{character}b {character}") for character in characters))
+
+
+@pytest.mark.slow
+@needs_latex
+def test_the_formula_of_every_built_in_activation_compiles(tmp_path):
+    formulas = [Methods([f"{name} is ", Formula(get(name).formula)]).to_latex() for name in SPELLINGS]
+    assert_compiles(tmp_path, "amsmath", *formulas)
+
+
+@pytest.mark.slow
+@needs_latex
+def test_the_three_parts_compile_with_any_note(runs, grids, tmp_path):
+    note = r"Müller’s «50 %» of $x_1^2$ & \input{x} ≈ σ ≥ 0.5 → 激活 🙂 #1 ~"
+    write_report(tmp_path, StudyText("Title", "", note=note), runs, "gelu", RATE, tried=grids)
+    parts = [rf"\input{{{name}}}" for name in ("methods", "tables/main", "tables/setup")]
+    assert_compiles(tmp_path, "amsmath,booktabs,graphicx", *parts)
