@@ -45,6 +45,11 @@ def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns
     return TunedRuns(kept, [RATE], used) if is_needed else TunedRuns(list(runs), [], used)
 
 
+def is_extrapolated(run: Run, grids: Sequence[Sequence[Run]]) -> bool:
+    """Whether the run has the learning rate that the grids of its smaller models predict."""
+    return run.recipe.optimizer.lr in _extrapolated_rates(run, grids)
+
+
 def _model(run: Run) -> str:
     return identity_hash(setup(run, [RATE]))
 

@@ -8,6 +8,7 @@ from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import Family
 from actbench.analysis.labels import activation_label
 from actbench.analysis.observations import SIZE_TOLERANCE, sizes_differ
+from actbench.analysis.tuning import is_extrapolated
 from actbench.config.placement import short_name
 from actbench.config.schema import GptSection
 from actbench.report.declared import declared_by, returned_expression
@@ -172,10 +173,10 @@ def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterato
             yield "We train at the vertex of the parabola through the best learning rate and its two neighbours."
     for model in untuned:
         rates = {variant.first.recipe.optimizer.lr for variant in model.variants}
-        if len(rates) == 1:
-            yield f"In {model.name}, every activation has the peak learning rate {min(rates):g}."
-        elif tuned:
+        if all(is_extrapolated(variant.first, grids) for variant in model.variants):
             yield f"For {model.name}, each learning rate is extrapolated from the smaller models, by a power law."
+        elif len(rates) == 1:
+            yield f"In {model.name}, every activation has the peak learning rate {min(rates):g}."
         else:
             yield f"In {model.name}, the peak learning rates are {_by_activation(model.variants)}."
 

@@ -13,6 +13,7 @@ from actbench.config.sizes import BESIDE_THE_SIZE
 from actbench.report.figures.colours import MUTED, colours
 from actbench.report.figures.drawing import add_legend, panel_grid, save, style
 from actbench.report.numbers import digits_for, fixed, join, millions, plural
+from actbench.report.short_runs import tokens_per_parameter
 from actbench.report.spelling import spelled
 from actbench.report.tables.table import Table, estimate, number, text, value_at
 
@@ -24,6 +25,7 @@ METHOD = (
     "The slope is that of a straight line through the differences against log2 of the parameters. Each seed has its "
     "own slope, and the t-interval is over those. It is not corrected for other slopes, and holds only for these sizes."
 )
+SAME_LENGTH = 1.5  # tokens per parameter within this factor count as equal
 APART = 1.035  # the factor between neighbouring lines on the axis of sizes, so that their intervals do not overlap
 
 
@@ -61,6 +63,9 @@ def _confounds(trend: SizeTrend) -> str:
     differing = [
         name for key, name in BESIDE_THE_SIZE.items() if len({str(value_at(each, key)) for each in recipes}) > 1
     ]
+    lengths = [tokens_per_parameter(point.comparison.variant.first) or 0 for point in trend.fair_points]
+    if max(lengths) > SAME_LENGTH * min(lengths):
+        differing.append(f"tokens per parameter ({lengths[0]:.2g} to {lengths[-1]:.2g})")
     return f" The models also differ in {join(differing)}." if differing else ""
 
 

@@ -164,7 +164,15 @@ def _first_looks_problems(study: Study, recipes: Sequence[Recipe]) -> Problems:
 
 
 def _keys_besides_length(short: Recipe, long: Recipe) -> list[str]:
-    ignored = ("name", "seed", "hardware.", "logging.", "checkpoint.", "validation.every_steps", *FOLLOW_THE_LENGTH)
+    ignored = (
+        "name",
+        "seed",
+        "hardware.compile",
+        "logging.",
+        "checkpoint.",
+        "validation.every_steps",
+        *FOLLOW_THE_LENGTH,
+    )
     keys = changes(short.model_dump(mode="json"), long.model_dump(mode="json"))
     return [
         key for key in keys if not key.startswith(ignored) and ".activation" not in key and key != "model.attention"

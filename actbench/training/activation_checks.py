@@ -6,7 +6,7 @@ from functools import lru_cache, partial
 import torch
 
 from actbench.activations import Activation, code_hash, get
-from actbench.activations.arguments import BLOCK_HINT, PER_LAYER
+from actbench.activations.arguments import BLOCK, BLOCK_HINT, PER_LAYER
 from actbench.activations.custom import faults
 from actbench.activations.custom.check import check_for_comparison
 from actbench.activations.custom.rehearsal import rehearse
@@ -139,8 +139,6 @@ def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str
     if spec.is_block:
         warnings += block_warnings(model, spec, matched_block(model, spec))
     elif slot != POOLER:
-        if looks_like_block(name, spec.options):
-            warnings.append(f"{name} has matrices of its own, and is put between two more ({BLOCK_HINT})")
         if excess := excess_parameters(model, spec, width):
             warnings.append(
                 f"the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's"
@@ -148,6 +146,14 @@ def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str
     for key, tensor in faults.loose_tensors(build()).items():  # constants, which fail only on a GPU
         warnings.append(f"{name}: {faults.loose_tensor_message(key, tensor)}")
     return warnings
+
+
+def check_not_block(model: BertSection | GptSection) -> None:
+    """Raises BadInput for a user's activation that may be meant as a whole block, unless the recipe tells."""
+    for name, (slot, spec) in _users_activations(model).items():
+        if slot != POOLER and BLOCK not in spec.options and looks_like_block(name, spec.options):
+            hint = f"{BLOCK_HINT}; if it is not, give it the option {BLOCK}=false"
+            raise BadInput(Problem("has matrices of its own, and would be put between two more", key=name, hint=hint))
 
 
 def check_copies(recipe: Recipe) -> None:

@@ -88,7 +88,8 @@ def write_activations(
     ]
     modules = activation_slots(model)
     for slot in slots:
-        if not is_built_in(slot["activation"]["name"]):
+        name = slot["activation"]["name"]
+        if ":" in name or not is_built_in(name):  # the name of a file may be that of the run's copy
             slot |= {"formula": modules[slot["name"]].formula, "lr_multiplier": modules[slot["name"]].lr_multiplier}
     write_json(folder / "activations.json", Activations(slots=slots))
     with replacing(folder / "activation_inputs.safetensors") as temporary:

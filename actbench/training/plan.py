@@ -20,7 +20,7 @@ from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
 from actbench.store.schema import DataRecord, HardwareRecord, ModelSize, Origin, RecipeRecord
-from actbench.training.activation_checks import check_activations, check_copies
+from actbench.training.activation_checks import check_activations, check_copies, check_not_block
 from actbench.training.identity import code_hashes, name_prefix
 from actbench.training.lineage import first_sequence, sequences_read
 from actbench.training.parent_split import prepare_with_parent
@@ -138,7 +138,7 @@ def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
     check_installed(enabled_loggers(recipe.logging))
     check_activations(recipe)  # fail before the slow tokenisation
     check_zero_start(recipe)
-    refusal = _refusal_of_copies(recipe, runs)
+    refusal = _refusal_of_new_run(recipe, runs)
     if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
         log.warning("optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
 
@@ -208,9 +208,11 @@ def _warn_of_few_scored(n_scored: int, recipe: Recipe, tokens: TokenData) -> Non
         log.warning(f"only {n_scored} held-out sequences are scored: {reason} (raise validation.fraction)")
 
 
-def _refusal_of_copies(recipe: Recipe, runs: Path) -> BadInput | None:
-    """Returns the error of `check_copies`, which is for new runs only. Raises it if no stored run can be meant."""
+def _refusal_of_new_run(recipe: Recipe, runs: Path) -> BadInput | None:
+    """Returns the error of the checks that are for new runs only. Raises it if no stored run can be meant."""
     try:
+        if recipe.start is None:
+            check_not_block(recipe.model)
         check_copies(recipe)
     except BadInput as refusal:
         if not compat.runs_with_prefix(runs, name_prefix(recipe)):

@@ -36,7 +36,7 @@ def screen(runs: Sequence[LoggedRun], *, is_table: bool) -> None:
     repeated = {(run.model, run.variant, run.seed) for run in counted(runs) if run.seed}
     for run in runs:
         has_crashed = run.has_traceback and run.fault and not run.failure  # after its last step, that does no harm
-        if (run.has_empty_result or has_crashed) and run.seed and run.variant:
+        if run.variant and (has_crashed or (run.has_empty_result and run.seed)):
             run.failure = "crashed"
         if run.failure == "crashed" and (run.model, run.variant, run.seed) in repeated:
             run.failure = None  # its seed has a result after all

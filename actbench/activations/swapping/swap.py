@@ -24,6 +24,7 @@ from actbench.activations.swapping.choosing import choose, nothing_to_replace
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.downstream import check_downstream, check_products
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
+from actbench.activations.swapping.optimizers import watch_optimizers
 from actbench.activations.swapping.plain_blocks import made_plain
 from actbench.activations.swapping.ranks import check_unwrapped, share_start
 from actbench.activations.swapping.record import SwapRecord, fp32_by_default, record_of
@@ -137,6 +138,7 @@ def swap(
     adapter = active_adapter(model)
     if plain_blocks and adapter:
         raise BadInput(Problem("an adapter cannot save whole blocks", key="plain_blocks", hint="leave it out"))
+    old_parameters = list(model.parameters())
     blocks = made_plain(model, where) if plain_blocks else nullcontext(where)
     with blocks as where, torch.inference_mode(False), torch.no_grad(), evaluating(model):
         slots = all_slots(model)
@@ -172,6 +174,7 @@ def swap(
     watch(model, chosen)
     if adapter:
         end_loans(model, adapter)
+    watch_optimizers(model, old_parameters)
 
     kept = [slot.name for slot in slots if slot not in chosen and not (slot.is_inside(slots) or slot.is_set_aside)]
     for_trained_model = learns and not from_scratch

@@ -43,17 +43,19 @@ def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compa
 
 
 def edge_notes(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> list[str]:
-    """A sentence for each model and key whose best value is the lowest or the highest that was tried."""
+    """A sentence for each key whose best value, for some activation, is the lowest or the highest that was tried."""
     by_best = _by_best(grids)
     notes = []
-    for cohort in cohorts(by_best, keys):
-        for key in keys:
+    for key in keys:
+        places = []
+        for cohort in cohorts(by_best, keys):
             at_edge = [each for each in cohort.variants if _best_is_at_edge(by_best[each.first], key)]
-            named = join(f"{each.label} ({value_at(each.first.info['recipe'], key)})" for each in at_edge)
-            if at_edge:
-                remedy = "extend_grid: true" if key == RATE and len(keys) == 1 else "a wider grid"
-                where = f"In {cohort.name}, the best {key} is at the edge of the grid"
-                notes.append(f"{where} for {named}: {remedy} may find a better one.")
+            if named := join(f"{each.label} ({value_at(each.first.info['recipe'], key)})" for each in at_edge):
+                places.append(f"{named} in {cohort.name}")
+        if places:
+            remedy = "With extend_grid, the study" if list(keys) == [RATE] else "A wider grid"
+            where = "; ".join(places)
+            notes.append(f"The best {key} is at the grid's edge for {where}. {remedy} may find a better one.")
     return notes
 
 

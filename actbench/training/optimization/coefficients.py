@@ -9,7 +9,7 @@ from actbench.activations.whitening import MAX_COEFFICIENTS, WHITENING, recorded
 from actbench.config.placement import format_slots
 from actbench.config.schema import OptimizerSection
 from actbench.data.tokens.batches import Batch
-from actbench.messages import log
+from actbench.errors import BadInput, Problem
 from actbench.training.optimization.any_model import activations_of, settings_by_slot
 from actbench.training.runtime.distributed import World
 
@@ -35,7 +35,8 @@ def measure_whitening(
 ) -> None:
     """Measures the matrix of each whitened group that starts to learn in this step, whose first micro-batch is `batch`.
 
-    The result does not depend on the number of processes, and all of them get the same.
+    The result does not depend on the number of processes, and all of them get the same. Raises BadInput for
+    coefficients that cannot be whitened.
     """
     starting = [group for group in optimizer.param_groups if step == (group["unfreeze_after"] or 0)]
     groups = {group["slot"]: group for group in starting if WHITENING in group}
@@ -54,9 +55,10 @@ def measure_whitening(
     for slot, matrix in matrices.items():
         groups[slot][WHITENING] = matrix
     refused = [slot for slot, matrix in matrices.items() if matrix is None]
-    if refused and world.is_rank_zero:
+    if refused:  # their learning rate is meant for whitened coefficients, and could ruin the model
         reason = f"that needs at most {MAX_COEFFICIENTS} per layer or per channel, and finite gradients in eval mode"
-        log.warning(f"the coefficients of {format_slots(refused)} are not whitened: {reason}")
+        hint = "set optimizer.activation.whiten=false or, in fine-tuning, activation_whiten=false"
+        raise BadInput(Problem(f"the coefficients of {format_slots(refused)} cannot be whitened: {reason}", hint=hint))
 
 
 def _first_sequences(batch: Batch, world: World) -> Batch:
