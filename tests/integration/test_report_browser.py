@@ -89,7 +89,7 @@ def sorted_by(page, table, title):
     """Clicks a column's heading, and returns its cells."""
     script = """
       const table = document.getElementById(arguments[0]);
-      const head = [...table.tHead.rows[0].cells].find((cell) => cell.textContent === arguments[1]);
+      const head = [...table.tHead.querySelectorAll("th")].find((cell) => cell.textContent === arguments[1]);
       head.querySelector("button").click();
       return [...table.tBodies[0].rows].map((row) => row.cells[head.cellIndex].textContent.trim());
     """
@@ -108,13 +108,15 @@ def test_it_opens_without_an_error_asks_for_nothing_and_shows_users_words_as_tex
     urls = [m["params"]["request"]["url"] for m in messages if m["method"] == "Network.requestWillBeSent"]
     assert {url for url in urls if not url.startswith("data:image/png")} == {page.current_url}
     assert one(page, ".claim h2").text == f"Claim: RAF is better. {HOSTILE}"
-    assert page.execute_script("return document.querySelectorAll('img, b').length") == 0
+    assert page.execute_script("return document.querySelectorAll('img, b:not(#table-main td.number b)').length") == 0
 
 
 def test_tables_sort_by_value_in_both_directions_with_missing_values_last(page):
     up, down = (sorted_by(page, "pretraining-differences", "Δ [95 %]") for _ in range(2))
     values = [float(text.split()[0].replace("−", "-")) for text in up]
     assert values == sorted(values) and min(values) < 0 < max(values) and down == up[::-1]
+    up, down = (sorted_by(page, "main", "loss") for _ in range(2))
+    assert up != down and sorted(up) == sorted(down), "under a row of common headings too"
     assert [sorted_by(page, "runs", "result")[-1] for _ in range(2)] == ["–", "–"]
 
 

@@ -30,7 +30,7 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
     cost = sum(run.summary["validation_loss"] for run in shorter) - losses["gelu"]
     assert row["tokens_ratio"] == pytest.approx(1.5 ** ((losses["gelu"] - losses["relu"]) / cost))
     assert "relu is worth" in outcome.verdicts.to_text(500) and "It is worth" in outcome.report.read_text()
-    assert "-shorter" not in json.dumps(tables[:-1])
+    assert "-shorter" not in json.dumps([table for table in tables if row not in table["rows"]])
 
 
 @pytest.mark.slow
