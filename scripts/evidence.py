@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from itertools import chain
 
+import hypotheses
 import pandas as pd
 import raft_tables
 import raft_task_tables
@@ -86,7 +87,8 @@ def all_tests() -> list[Test]:
     """A test whose runs stand in two files counts once."""
     tests = [test for source in SOURCES for test in chain(_of_losses(source), _of_follow_ups(source))]
     unique = {(test.measure, test.runs, test.activation): test for test in reversed(tests)}
-    others = chain(_of_shapes(), _stated_in_raft_tasks(), _of_changes(tests), _of_published_models(), _without_runs())
+    stated = chain(_stated_in_raft_tasks(), _stated_in_polycom_claims())
+    others = chain(_of_shapes(), stated, _of_changes(tests), _of_published_models(), _without_runs())
     return [*reversed(unique.values()), *others]
 
 
@@ -227,6 +229,23 @@ def _stated_in_raft_tasks() -> Iterator[Test]:
         of_setting = rows[rows["task"].isin(setting.tasks) & (rows["train_size"] == setting.train_size)]
         measure = f"mean {ON_TASKS_THAT_COUNT}, with {setting.train_size} examples"
         yield _test(source, model, ("raf", "gelu"), measure, setting.difference(raft_task_tables.RAF), of_setting)
+
+
+def _stated_in_polycom_claims() -> Iterator[Test]:
+    """That study stated three hypotheses beside its claims."""
+    source, model = _source(hypotheses.STUDY), hypotheses.MODEL
+    fits = hypotheses.approximation().difference
+    yield Test(
+        "poly_relu", "relu", hypotheses.APPROXIMATION, fits.estimate, fits.pairs, source.name, "one hidden layer"
+    )
+    pair, ranks = ("poly_norm", "swiglu"), read_rows(f"{source.name}-follow-ups").query("task == 'rank'")
+    yield _test(source, model, pair, hypotheses.RELATIVE_RANK, hypotheses.relative_rank().difference, ranks)
+    runs = read_rows(f"{source.name}-runs")
+    ratio = hypotheses.AS_STATED.worth.ratio
+    assert ratio is not None
+    ids = tuple(runs[runs["activation"].isin(pair)]["run"])
+    measure, n_seeds = "ratio of the tokens for an equal loss", runs["seed"].nunique()
+    yield Test(*pair, measure, Estimate(ratio), n_seeds, source.name, model, source.setup(model), source.text, ids)
 
 
 def _of_changes(tests: Sequence[Test]) -> Iterator[Test]:

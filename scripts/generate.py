@@ -8,12 +8,14 @@ import decoder
 import evidence
 import finetuning_tables
 import gates
+import hypotheses
 import league_figure
 import polycom_tables
 import pooled
 import raft_tables
 import raft_task_tables
 import reference
+import steps_figure
 import study_tables
 
 from actbench.report.evidence import FILE
@@ -24,6 +26,7 @@ WITH_TABLES = (
     decoder,
     finetuning_tables,
     gates,
+    hypotheses,
     pooled,
     polycom_tables,
     raft_tables,
@@ -55,6 +58,7 @@ def pages() -> dict[Path, str]:
 
 if __name__ == "__main__":
     pooled.draw()
+    steps_figure.draw()
     league_figure.draw()
     decoder.draw()
     for page, content in pages().items():

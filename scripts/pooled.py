@@ -14,19 +14,19 @@ import numpy as np
 from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_TASKS_THAT_COUNT, SHAPES, Test, all_tests
 from sources import BERT, DECODER, MIXTURE, Setup
 from statsmodels.stats.meta_analysis import combine_effects
-from study_tables import RESULTS, at_most, markdown
+from study_tables import RESULTS, at_most, markdown, read_rows
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.estimates import Estimate
 from actbench.analysis.pooling import merged_by_seed, pooled_verdict
 from actbench.analysis.verdicts import Direction, in_words
-from actbench.report.evidence import Evidence, Point
+from actbench.report.evidence import Evidence, Model, Published
 from actbench.report.figures.evidence import plot_evidence
-from actbench.report.numbers import millions, value_range, with_interval
+from actbench.report.numbers import fixed, millions, value_range, with_interval
 from actbench.report.spelling import spelled
 
 DECODERS = (DECODER, MIXTURE)
-BITS, SIMILARITY = "mean loss in bits per byte on 4 tasks", "similarity of layers"
+SIMILARITY = "similarity of layers"
 
 
 @dataclass(frozen=True)
@@ -72,8 +72,20 @@ class Claim:
         if all(test.fails_control for test in self.pooled_tests):
             return "no verdict"
         n_pairs = sum(test.pairs for test in self.pooled_tests)
-        by_setup = [pool(tests) for tests in grouped(self.pooled_tests, _unit).values()]
-        return in_words(pooled_verdict(self.estimate, by_setup, n_pairs, self.better))
+        by_model = [_merged(tests) for tests in self.by_model.values()]
+        return in_words(pooled_verdict(self.estimate, by_model, n_pairs, self.better))
+
+    @property
+    def by_model(self) -> dict[object, list[Test]]:
+        """The pooled tests of each model and optimiser, from the smallest."""
+        return grouped(sorted(self.pooled_tests, key=lambda test: _setup(test).parameters), _model)
+
+    @property
+    def summary(self) -> str:
+        """The pooled difference or, where the models disagree, the range of theirs."""
+        if self.verdict != "depends on the set-up":
+            return self.cell()
+        return value_range([_merged(tests).mean for tests in self.by_model.values()], fixed(3, "+"))
 
     def cell(self, estimate: Estimate | None = None) -> str:
         """The pooled difference, or another, with its interval."""
@@ -98,8 +110,14 @@ def pool(tests: Sequence[Test]) -> Estimate:
 def _unit(test: Test) -> object:
     if not test.by_seed:
         return test.source, test.model
+    return _model(test), min(test.by_seed)
+
+
+def _model(test: Test) -> object:
+    if not test.by_seed:
+        return test.source, test.model
     setup = _setup(test)
-    return setup.layers, setup.width, setup.sequence_length, setup.optimizer, min(test.by_seed)
+    return setup.layers, setup.width, setup.sequence_length, setup.optimizer
 
 
 def _merged(tests: Sequence[Test]) -> Estimate:
@@ -151,9 +169,6 @@ POLYCOM = [
     _on_score("PolyReLU beats SwiGLU on ARC-Easy", "+0.92", "poly_relu", "score on arc_easy"),
     _on_score("PolyNorm beats SwiGLU on PIQA", "+0.54", "poly_norm", "score on piqa"),
     _on_score("PolyReLU beats SwiGLU on PIQA", "+1.68", "poly_relu", "score on piqa"),
-    _on_score("PolyNorm beats SwiGLU on a subset of LAMBADA", "no claim", "poly_norm", "score on lambada"),
-    _on_score("PolyReLU beats SwiGLU on a subset of LAMBADA", "no claim", "poly_relu", "score on lambada"),
-    replace(POLY_NORM, text="PolyNorm beats SwiGLU in bits per byte on those four", paper="no claim", measure=BITS),
     *(_on_rank(name, side) for name in ("poly_norm", "poly_relu") for side in ("up", "down")),
     *(
         Claim(f"{spelled(name)}'s layers are less similar than SwiGLU's", "lower", name, "swiglu", SIMILARITY)
@@ -182,6 +197,7 @@ def tables() -> dict[str, str]:
         "PolyCom's claim": _verdicts(POLYCOM),
         "in decoders, nats [95 %]": _by_optimizer(),
         "shapes of": _shapes(),
+        "RAF minus GELU in a BERT of": _by_model(RAF_IN_BERTS),
     }
 
 
@@ -190,8 +206,17 @@ def _verdicts(claims: Sequence[Claim]) -> str:
     for claim in claims:
         in_favour = f"{claim.n_in_favour} of {len(claim.pooled_tests)}"
         sizes = value_range([_setup(test).parameters for test in claim.pooled_tests], millions).replace(" M to", " to")
-        lines.append([claim.text, claim.paper, claim.cell(), claim.verdict, in_favour, sizes])
+        lines.append([claim.text, claim.paper, claim.summary, claim.verdict, in_favour, sizes])
     return markdown(["the paper", "ours [95 %]", "verdict", "tests in favour", "parameters"], lines)
+
+
+def _by_model(claim: Claim) -> str:
+    lines = []
+    for tests in claim.by_model.values():
+        setup, estimate = _setup(tests[0]), _merged(tests)
+        model = [f"{millions(setup.parameters)} parameters", setup.optimizer, str(setup.sequence_length)]
+        lines.append([*model, claim.cell(estimate), f"{estimate.degrees + 1:g}"])
+    return markdown(["optimiser", "context", "Δ loss (95% CI)", "pairs"], lines)
 
 
 def _by_optimizer() -> str:
@@ -216,15 +241,23 @@ def evidence() -> list[Evidence]:
     """What the README's figure shows, and what `make reproduce` holds a reader's runs against."""
     panels = []
     for title, claim in IN_FIGURE.items():
-        interval = claim.estimate.interval()
-        assert interval is not None
-        mean, low, high = (round(value, 5) for value in (claim.estimate.mean, *interval))
-        points = [Point(_setup(test).steps, round(test.estimate.mean, 4), test.is_long) for test in claim.tests]
+        models = []
+        for tests in claim.by_model.values():
+            setup, estimate = _setup(tests[0]), _merged(tests)
+            interval = estimate.interval()
+            assert interval is not None
+            mean, low, high = (round(value, 5) for value in (estimate.mean, *interval))
+            shape = setup.layers, setup.width, setup.sequence_length
+            models.append(Model(shape, setup.optimizer.lower(), setup.parameters, mean, (low, high)))
         family = "bert" if BERT in claim.kinds else "gpt"
-        panels.append(
-            Evidence(title, claim.activation, claim.against, family, mean, (low, high), claim.verdict, points)
-        )
+        panels.append(Evidence(title, claim.activation, claim.against, family, models, _published(claim)))
     return panels
+
+
+def _published(claim: Claim) -> Published | None:
+    """RAFT's paper says that RAF's loss is lower, but we could not verify by how much."""
+    rows = read_rows("published-long").query("source == 'PolyCom' and activation == @claim.activation")
+    return next((Published(int(row.parameters), row.published) for row in rows.itertuples()), None)
 
 
 def evidence_json() -> str:
@@ -242,7 +275,7 @@ def page() -> str:
     claims |= {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in RAFT + POLYCOM}
     for claim in claims.values():
         if len(claim.pooled_tests) > 1:
-            parts += [f"## {claim.text}\n", f"Pooled: {claim.cell()}.\n", _tests_of(claim)]
+            parts += [f"## {claim.text}\n", f"Pooled: {claim.summary}.\n", _tests_of(claim)]
     return "\n".join(parts)
 
 
@@ -286,7 +319,8 @@ verdict comes from its long tests, which are bold below. On GLUE it comes from t
 
 Tests with the same model, optimiser and seeds are first averaged into one unit, seed by seed. The units are then \
 pooled with random effects (Paule and Mandel, by statsmodels), and get a t-interval. A claim is *supported* or \
-*refuted* if that interval excludes zero.
+*refuted* if that interval excludes zero. If two models show significant effects of opposite sign, the verdict is \
+*depends on the set-up*, and we give the range over the models instead of their mean.
 
 - **The set-ups are no random sample.** Optimiser, start, size and text change together, and some models recur. So an \
 interval describes models like ours, and is no forecast for another.

@@ -184,7 +184,7 @@ def seed_key(run: Run) -> SeedKey:
 
 
 def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
-    """Groups runs of any kinds into cohorts, in the order of their models' sizes, names, tasks and texts.
+    """Groups runs of any kinds into cohorts, ordered by model family, size and name, and then by task and text.
 
     `chosen` names what grids have searched. Of fine-tuning settings, such as lr, only the runs at the best point on the
     selection set (see analysis/grids.py) and their transfer tests are kept. Dotted names are recipe keys, such as
@@ -212,7 +212,12 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
         results.append(replace(cohort, model=model, model_hash=group.pretraining_hash))
     label_of_text = _text_labels({cohort.text for cohort in results if cohort.text is not None})
     results = [replace(cohort, text_label=label_of_text.get(cohort.text or "", "")) for cohort in results]
-    return sorted(results, key=lambda cohort: (cohort.parameters, cohort.name, cohort.task or "", cohort.text or ""))
+    return sorted(results, key=_place_in_tables)
+
+
+def _place_in_tables(cohort: Cohort) -> tuple[str, int, str, str, str]:
+    family = cohort.variants[0].first.recipe.model.family
+    return family, cohort.parameters, cohort.name, cohort.task or "", cohort.text or ""
 
 
 def _text_labels(texts: Iterable[str]) -> dict[str, str]:

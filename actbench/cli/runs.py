@@ -63,7 +63,9 @@ def list_(
     if as_json:
         print_json({"runs": [{key: record.value(key) for key in keys} for record in chosen]})
     elif chosen:
-        rows = [[readable(key, record.value(key)) for key in keys] for record in chosen]
+        rows = [
+            [readable(_shown_as(key, record.value("task")), record.value(key)) for key in keys] for record in chosen
+        ]
         marks = [CONSTANT if any(record.value("constant_answer", {}).values()) else "" for record in chosen]
         if "score" in keys and any(marks):  # in a column of their own, so that a script can still read the scores
             print_rows([*keys, ""], [[*row, mark] for row, mark in zip(rows, marks, strict=True)])
@@ -103,7 +105,7 @@ def show(
         facts = {**state, "kind": shown.kind, "created": info["created"], "parent": shown.parent_id}
         print_facts({**facts, "activation": info["recipe"]["model"]["activation"], "seed": shown.seed})
         if shown.manifest:
-            print_facts(shown.summary, title="results")
+            print_facts({_shown_as(key, shown.task): value for key, value in shown.summary.items()}, title="results")
         if "finetune" in info:
             print_facts({"seed": info.get("finetune_seed"), **info["finetune"]}, title="fine-tuning")
         for section in ("model", "hardware", "environment"):
@@ -154,6 +156,11 @@ def remove(
     for name in names:
         print(name)
     log.info(f"{'runs that would be removed' if dry_run else 'runs removed'}: {summary}")
+
+
+def _shown_as(key: str, task: str | None) -> str:
+    """Only a task has scores, which are shown in percent. Another run's headline is a perplexity or a measurement."""
+    return "result" if task is None and key.partition(".")[0] in ("score", "headline") else key
 
 
 def _confirmed(names: list[str], summary: str) -> bool:

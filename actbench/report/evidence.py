@@ -1,4 +1,4 @@
-"""Holds a study's differences against all of our own tests of them, which `make docs` writes into evidence.json."""
+"""Puts a study's differences beside our own results, which `make docs` writes into evidence.json."""
 
 from collections.abc import Sequence
 from functools import cache
@@ -9,42 +9,54 @@ from pydantic import TypeAdapter
 
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.estimates import Interval
-from actbench.report.numbers import fixed
+from actbench.report.numbers import fixed, millions
 from actbench.report.spelling import spelled
 from actbench.report.tables.table import Table, number, text
 
 FILE = "evidence.json"
 DIGITS = 3
-NOTE = "Each of yours is from one model. Ours pool several, and are the better guide: docs/reference/tests.md"
 CAPTION = (
-    "Each dot is one of our tests; filled dots are long ones, and triangles lie beyond the edge. The band is the 95 % "
-    "interval of all long tests together. A star is the mean of your runs, with its own interval."
+    "Each dot is one of our models after long training, with its 95% confidence interval. A star is the mean of your "
+    "runs. A diamond is the paper's value, a training loss of one seed."
 )
 
 
-class Point(NamedTuple):
-    """One of our tests."""
+class Model(NamedTuple):
+    """One of our set-ups, with the difference over all its long runs. `shape` is (layers, width, context length)."""
 
-    steps: int
+    shape: tuple[int, int, int]
+    optimizer: str
+    parameters: int
+    mean: float
+    interval: Interval
+
+    def is_like(self, comparison: Comparison) -> bool:
+        recipe = comparison.variant.first.recipe
+        shape = recipe.model.n_layers, recipe.model.d_model, recipe.batch.length
+        return (shape, recipe.optimizer.kind) == (self.shape, self.optimizer)
+
+
+class Published(NamedTuple):
+    """A paper's difference, and the size of its model."""
+
+    parameters: int
     difference: float
-    is_long: bool
 
 
 class Evidence(NamedTuple):
-    """A claim on the loss in one family of models: our tests, and what the long ones say together."""
+    """A claim on the loss in one family of models. Our `models` are listed from the smallest."""
 
     title: str
     activation: str
     against: str
     family: str
-    mean: float
-    interval: Interval
-    verdict: str
-    points: Sequence[Point]
+    models: Sequence[Model]
+    paper: Published | None
 
     def is_tested_by(self, comparison: Comparison) -> bool:
-        """Whether the comparison is of this pair in this family, and has a difference."""
-        if comparison.partner is None or comparison.difference is None or comparison.difference.mean is None:
+        """Whether the comparison is of this pair in this family, and has a difference after long training."""
+        difference = comparison.difference
+        if comparison.partner is None or difference is None or difference.mean is None or comparison.is_first_look:
             return False
         tested = comparison.variant.label, comparison.partner.label, comparison.variant.first.recipe.model.family
         return tested == (self.activation, self.against, self.family)
@@ -57,24 +69,27 @@ def our_evidence() -> list[Evidence]:
 
 
 def evidence_table(family: Family) -> Table:
-    """A row for each of the study's comparisons that we have evidence on. A first look has none."""
-    rows = []
+    """A row for each of the study's comparisons, beside our runs of its model. A note has our largest model's."""
+    rows, largest = [], []
     for evidence in our_evidence():
         for comparison in filter(evidence.is_tested_by, family.pretraining):
-            yours = comparison.difference
-            if yours and yours.mean is not None and not comparison.is_first_look:
-                rows.append(
-                    {
-                        "difference": f"{spelled(evidence.activation)}−{spelled(evidence.against)}",
-                        "yours": _cell(yours.mean, yours.interval),
-                        "ours": _cell(evidence.mean, evidence.interval),
-                        "verdict": evidence.verdict,
-                        "runs": comparison.variant.ids,
-                    }
-                )
-    columns = [text("difference"), number("your runs", "yours"), number("all our long tests", "ours")]
-    title = "Your runs beside ours: loss in nats [95 %]; below zero is better"
-    return Table.of("evidence", title, [*columns, text("our verdict", "verdict")], rows, [NOTE])
+            yours, name = comparison.difference, spelled(evidence.activation)
+            assert yours is not None and yours.mean is not None
+            alike = next((model for model in evidence.models if model.is_like(comparison)), None)
+            rows.append(
+                {
+                    "difference": f"{name}−{spelled(evidence.against)}",
+                    "yours": _cell(yours.mean, yours.interval),
+                    "ours": alike and _cell(alike.mean, alike.interval),
+                    "runs": comparison.variant.ids,
+                }
+            )
+            top = evidence.models[-1]
+            largest.append(f"{name} {_cell(top.mean, top.interval)} at {millions(top.parameters)}")
+    columns = [text("difference"), number("your runs", "yours"), number("our runs of that model", "ours")]
+    title = "Your runs beside ours: Δ loss in nats (95% CI); below zero is better"
+    note = f"Other set-ups give other results. Our largest models have: {'; '.join(largest)}. See docs/results.md."
+    return Table.of("evidence", title, columns, rows, [note])
 
 
 def _cell(mean: float, interval: Interval | None) -> str:

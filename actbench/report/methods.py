@@ -145,7 +145,8 @@ def _optimizer(run: Run) -> str:
     settings = [f"β = ({optimizer.betas[0]:g}, {optimizer.betas[1]:g})", f"weight decay {optimizer.weight_decay:g}"]
     if optimizer.clip_norm:
         settings.append(f"gradient clipping at {optimizer.clip_norm:g}")
-    decay = f"a {schedule.kind} decay to {schedule.final_fraction * 100:g}% of the peak learning rate"
+    end = f"{schedule.final_fraction * 100:g}% of its peak" if schedule.final_fraction else "zero"
+    decay = f"a {schedule.kind} decay of the learning rate to {end}"
     if schedule.kind == "constant":
         decay = "a constant learning rate"
     warmup = f"a warm-up over {schedule.warmup_fraction * 100:g}% of training"

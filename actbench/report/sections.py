@@ -105,7 +105,7 @@ class Contents:
     def evidence(self) -> Picture:
         """The study's differences among all of our own tests."""
         plot = partial(plot_evidence, our_evidence(), self.family.pretraining)
-        return self._draw("evidence", "Your runs among all our tests", EVIDENCE_CAPTION, plot)
+        return self._draw("evidence", "Your runs among ours", EVIDENCE_CAPTION, plot)
 
     def learned(self) -> Picture | None:
         """What the first few learnable functions became in pre-training. The user's own come first, and then RAF."""

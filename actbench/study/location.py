@@ -7,7 +7,6 @@ from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import find_file, is_shipped
 from actbench.study.reading.snapshot import file_hash
 from actbench.study.record import StudyRecord, read_record
-from actbench.study.schema import Study
 
 
 class Location(NamedTuple):
@@ -32,17 +31,21 @@ class Location(NamedTuple):
 
 
 def locate(study: Path, runs: Path) -> Location:
-    """A study that has run goes before a shipped one of its name. Raises BadInput if there is neither, nor a file."""
+    """An imported study goes before a shipped one of its name. Raises BadInput if there is no such study."""
     for folder in () if study.is_file() else (runs / study, study):
         record = read_record(folder)
         if record is not None and not (is_shipped(find_file(study)) and record.working_folder is not None):
             own_folder = runs / folder.name
             return Location(_file_of(record, folder), own_folder, read_record(own_folder))
-    data = read_chain(study).data
-    folder = runs / str(data.get("name"))
+    folder = runs / str(read_chain(study).data.get("name"))
     record = read_record(folder)
-    is_its_own = record is not None and record.stated == data.get("record", Study.model_fields["record"].default)
-    return Location(find_file(study), folder, record if is_its_own else None)
+    file = find_file(study)
+    return Location(file, folder, record if record and _is_record_of(file, record, folder) else None)
+
+
+def _is_record_of(file: Path, record: StudyRecord, folder: Path) -> bool:
+    """Two files may give their studies one name. A copy of the file that has run counts as that file."""
+    return _file_of(record, folder).resolve() == file.resolve() or file_hash(file) == record.file_hash
 
 
 def _file_of(record: StudyRecord, folder: Path) -> Path:

@@ -37,6 +37,10 @@ from actbench.training.hf.import_model import PREFIX
 
 # Runs that differ in a key that begins with one of these have losses that cannot be compared.
 DEFINE_THE_LOSS = ("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")
+NOT_OF_THE_MODEL = (
+    *("name", "seed", "hardware.compile", "logging.", "checkpoint.", "validation.every_steps"),
+    *("model.activation", "optimizer.activation"),
+)
 
 
 class _PlannedRuns:
@@ -164,19 +168,10 @@ def _first_looks_problems(study: Study, recipes: Sequence[Recipe]) -> Problems:
 
 
 def _keys_besides_length(short: Recipe, long: Recipe) -> list[str]:
-    ignored = (
-        "name",
-        "seed",
-        "hardware.compile",
-        "logging.",
-        "checkpoint.",
-        "validation.every_steps",
-        *FOLLOW_THE_LENGTH,
-    )
+    """The keys in which two recipes differ, other than those of the length, the activation and the bookkeeping."""
     keys = changes(short.model_dump(mode="json"), long.model_dump(mode="json"))
-    return [
-        key for key in keys if not key.startswith(ignored) and ".activation" not in key and key != "model.attention"
-    ]
+    ignored = (*FOLLOW_THE_LENGTH, *NOT_OF_THE_MODEL)
+    return [key for key in keys if not key.startswith(ignored) and key != "model.attention"]
 
 
 def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns) -> Problems:

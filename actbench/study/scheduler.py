@@ -231,4 +231,6 @@ def _summary(runs: list[Run]) -> str:
         return f"validation loss {summary['validation_loss']:.4f} after {summary['seconds']:.0f} s"
     metric, value = summary["headline"]["metric"], summary["headline"]["value"]
     remark = " (a constant answer)" if n_constant else ""
-    return f"{metric} not finite" if value is None else f"{metric} {value:.2%}{remark}"
+    if value is None:
+        return f"{metric} not finite"
+    return f"{metric} {value:.2%}{remark}" if runs[0].task else f"{metric} {value:.4g}"

@@ -94,7 +94,7 @@ class Study(Section):
     """also trains the baseline on two thirds of its budget, to say [what a difference is worth](#what-a-gain-is-worth)
     in tokens"""
     beside_evidence: bool = False
-    """shows the differences of RAF, PolyNorm and PolyReLU beside [all our own tests](reference/tests.md) of them"""
+    """shows the differences of RAF, PolyNorm and PolyReLU beside [our own results](results.md) for the same models"""
     approximation: ApproximationSection | None = None
     """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]

@@ -138,11 +138,8 @@ def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str
     warnings: list[str] = []
     if spec.is_block:
         warnings += block_warnings(model, spec, matched_block(model, spec))
-    elif slot != POOLER:
-        if excess := excess_parameters(model, spec, width):
-            warnings.append(
-                f"the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's"
-            )
+    elif slot != POOLER and (excess := excess_parameters(model, spec, width)):
+        warnings.append(f"the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's")
     for key, tensor in faults.loose_tensors(build()).items():  # constants, which fail only on a GPU
         warnings.append(f"{name}: {faults.loose_tensor_message(key, tensor)}")
     return warnings

@@ -44,6 +44,7 @@ MAX_MARKED = 12  # a line with more points has no markers
 MAX_TICKS = 5
 HISTOGRAM_HEIGHT = 0.22  # as a fraction of the panel's height
 CELL, LETTER = 0.3, 0.075  # widths of a heat map's cell and of a character, in inches
+AXIS_MARGIN = 0.5  # inches left of a panel, for the labels of its y-axis
 MAX_ANNOTATED = 16  # a heat map with more columns has small cells without numbers
 WHITE_TEXT_ABOVE = 0.6  # as a fraction of the colour scale
 
@@ -53,8 +54,8 @@ _also_as_pdf = ContextVar("also_as_pdf", default=False)
 @contextlib.contextmanager
 def style() -> Iterator[None]:
     """The settings a figure is built and saved under, with those of the user's matplotlibrc on top."""
-    own = rc_params_from_file(matplotlib_fname(), use_default_template=False)
-    own.pop("backend", None)  # setting it would import pyplot
+    settings = rc_params_from_file(matplotlib_fname(), use_default_template=False)
+    own = {key: settings[key] for key in settings if key != "backend"}  # reading that one would import pyplot
     with context(["default", STYLE]), rc_context(own):
         yield
 
@@ -166,7 +167,8 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
     for label in dict.fromkeys(panel.band_label for panel in panels if panel.band_label):
         keys.append(Patch(color=MUTED, alpha=2 * BAND_OPACITY, linewidth=0, label=label))
     figure, axes = panel_grid(len(panels), keys, per_row)
-    letters = int(figure.get_figwidth() / min(per_row or _per_row(len(panels)), len(panels)) / LETTER)
+    panel_width = figure.get_figwidth() / min(per_row or _per_row(len(panels)), len(panels))
+    letters = int((panel_width - AXIS_MARGIN) / LETTER)
     for ax, panel in zip(axes, panels, strict=True):
         ax.set_title(textwrap.fill(spelled(panel.title), letters, break_on_hyphens=False))
         _draw_lines(ax, panel)

@@ -31,7 +31,7 @@ def plot_tuning(grids: Sequence[Sequence[Run]], keys: Sequence[str], colour_of: 
             losses = [min(run.summary["validation_loss"] for run in by_rate[rate]) for rate in rates]
             lines.append(Line(variant.label, colour_of[variant.label], np.array(rates), np.array(losses), width=1.1))
         ticks = sorted({float(rate) for line in lines for rate in line.x})
-        panels.append(LinePanel(model.name, "peak learning rate", "validation loss (nats)", lines, "x", x_ticks=ticks))
+        panels.append(LinePanel(model.name, "peak learning rate", "loss (nats)", lines, "x", x_ticks=ticks))
     save(line_figure(panels), path)
 
 

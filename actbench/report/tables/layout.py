@@ -157,6 +157,9 @@ def _count_lifted(names: Sequence[_Column], others: Sequence[_Column], width: in
     widths = [column.widest for column in names]
     if _total([*widths, *(column.narrow for column in others)]) <= width:
         return 0
+    is_all_text = not any(column.numeric for column in others)
+    if is_all_text and _total([column.narrow for column in (*names, *others)]) <= width:
+        return 0  # the names wrap as their neighbours do
     longest_word = max(column.narrowest for column in others)
     room = min(width // 4, width - len(INDENT + GAP) - longest_word)
     for count in range(len(names)):

@@ -7,7 +7,7 @@ from typing import Any
 
 from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.suites import Suite
+from actbench.analysis.suites import GLUE, GLUE_TASKS, Suite
 from actbench.analysis.verdicts import SIGNIFICANT
 from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import NOTHING, Bold, digits_of_width, fixed, join, millions, plural, value_range
@@ -133,12 +133,20 @@ def _difference(comparison: Comparison, digits: int) -> str:
 
 
 def _name(suite: Suite, suites: Mapping[Suite, object]) -> str:
-    """As in "GLUE %". It is longer if the model has two suites of that kind."""
+    """As in "GLUE subset %". It is longer if the model has two suites of that kind."""
     is_unique = [each.task for each in suites].count(suite.task) == 1
     short = suite.key._replace(train_size=None, item_limit=None, settings=()).heading
     if len(suite.tasks) == 1:
         short = task_title(suite.tasks[0])
+    elif suite.task == GLUE and _is_part_of_glue(suite):
+        short += " subset"
     return f"{short if is_unique else suite.heading} %"
+
+
+def _is_part_of_glue(suite: Suite) -> bool:
+    """Whether it lacks a task or examples. Papers commonly leave WNLI out."""
+    has_all_rows = not any("subset" in task_marks(part.runs[0]) for part in suite.parts.values())
+    return not (has_all_rows and suite.key.train_size is None and set(GLUE_TASKS) <= {*suite.tasks, "wnli"})
 
 
 def _notes(

@@ -164,7 +164,7 @@ def _pretraining(run: Run) -> Settings:
         "batch (sequences)": recipe.batch.sequences,
         "steps": run.summary["steps"],
         "tokens": run.summary["tokens"],
-        "tokens per parameter": length and float(f"{length:.3g}"),
+        "tokens per parameter": length and float(f"{length:.2g}"),
         "precision": run.info["hardware"]["precision"],
     }
 

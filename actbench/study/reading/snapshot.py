@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from actbench.config import Recipe
-from actbench.config.placement import as_recorded, placement
+from actbench.config.placement import activation_spec, as_recorded, placement
 from actbench.config.reading.resolve import Source, read_chain
 from actbench.store.archive import STUDY_RECORD
 from actbench.store.index import flat
@@ -55,6 +55,9 @@ def snapshot_of(
         ):
             if TYPED_CODE.match(typed.name):
                 code[typed.name] = kept.name
+    for name in added:  # recipes name an added activation by its full path
+        if typed_code := TYPED_CODE.match(name):
+            code[typed_code[0]] = code.get(activation_spec(typed_code[0]).name, typed_code[0])
     return Snapshot(data, written, tuple(added), code)
 
 
