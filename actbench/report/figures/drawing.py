@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 from matplotlib import matplotlib_fname, rc_context, rc_params_from_file
@@ -55,7 +55,8 @@ _also_as_pdf = ContextVar("also_as_pdf", default=False)
 def style() -> Iterator[None]:
     """The settings a figure is built and saved under, with those of the user's matplotlibrc on top."""
     settings = rc_params_from_file(matplotlib_fname(), use_default_template=False)
-    own = {key: settings[key] for key in settings if key != "backend"}  # reading that one would import pyplot
+    # Reading the backend would import pyplot.
+    own: dict[Any, Any] = {key: settings[key] for key in settings if key != "backend"}
     with context(["default", STYLE]), rc_context(own):
         yield
 

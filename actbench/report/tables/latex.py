@@ -15,6 +15,7 @@ from actbench.report.tables.layout import Cells, Panel, Row, headed_once, panels
 
 # In type of 8 points: the characters in a line of 4.8 inches and in a column of 3.25, and the lines of a short page.
 PAGE_WIDTH, COLUMN_WIDTH, PAGE_LINES = 86, 54, 46
+TEXT_WIDTH = 110  # of 6 inches: many columns of words would wrap too often in fewer
 MAX_GROUPED = 11  # columns side by side in a table whose columns are in groups
 # The signs that our own tables use. pylatexenc knows the others.
 ESCAPES = {
@@ -58,7 +59,8 @@ def latex_table(
 ) -> str:
     """Returns a float with the label tab:`name`. A table too long for a page continues in further floats."""
     spelled_rows = [list(map(spelled, cells)) for cells in rows]
-    layout = panels(list(map(spelled, headers)), spelled_rows, PAGE_WIDTH, numeric)
+    width = PAGE_WIDTH if any(numeric) or len(headers) <= 3 else TEXT_WIDTH
+    layout = panels(list(map(spelled, headers)), spelled_rows, width, numeric)
     is_wide = any(panel.width > COLUMN_WIDTH for panel in layout)
     blocks = [_tabular(panel, page) for panel in layout for page in _rows_by_page(panel)]
     return _with_caption(name, title, blocks, notes, is_wide=is_wide)
@@ -178,8 +180,9 @@ def _lines(panel: Panel, rows: Sequence[Row]) -> Iterator[str]:
     for row in headed_once(rows):
         for line in row.heading:
             yield rf"\multicolumn{{{len(panel.widths)}}}{{@{{}}l@{{}}}}{{\itshape {latex(line)}}} \\"
-        for cells in row.lines:
-            yield indent + _line(cells)
+        for number, cells in enumerate(row.lines):
+            continues_name = number and cells[0] and not panel.numeric[0]
+            yield indent + (r"\quad " if continues_name else "") + _line(cells)
 
 
 def _line(cells: Cells) -> str:
