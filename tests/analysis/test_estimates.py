@@ -43,3 +43,9 @@ def test_runs_that_show_no_noise_give_no_interval():
     equal_but_for_rounding = paired([3.2812 - 3.2811, 3.2872 - 3.2871, 3.2769 - 3.2768])
     for estimate in (welch([1.0], [2.0, 3.0]), welch([1.0, 1.0], [2.0, 2.0]), equal_but_for_rounding):
         assert estimate.interval() is None and estimate.p_value is None
+
+
+def test_equal_variances_have_an_interval_and_constant_values_have_none():
+    treatment, baseline = [1.0, 2, 3, 4, 5, 6], [3.0, 4, 5, 6, 7, 8]
+    assert welch(treatment, baseline).p_value == pytest.approx(stats.ttest_ind(treatment, baseline).pvalue)
+    assert welch([1.0] * 6, [2.0] * 6).interval() is None

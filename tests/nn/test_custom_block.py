@@ -20,6 +20,7 @@ from actbench.training.optimization.optimizer import make_optimizer
 from support.commands import command
 from support.faults import refusal
 from support.model_sections import LENGTH, VOCABULARY, act, bert_section, gpt_section, ids
+from support.pretraining import train
 from support.studies import Here
 
 CODE = """import torch
@@ -155,3 +156,13 @@ def test_a_new_block_stands_against_the_old_one_of_the_same_name(tiny_recipe, wr
     assert "F.relu" in next(Path("runs", new["runs"][0]).glob("activation-*.py")).read_text()
     tables = json.loads(Path(report["report"]).with_name("tables.json").read_text())
     assert tables["baseline"] == old["activation"] and report["finished"] == 18
+
+
+@pytest.mark.slow
+def test_a_module_with_two_matrices_trains_only_once_it_says_whether_it_is_a_block(block, tiny_recipe):
+    recipe, key = tiny_recipe("gpt", budget={"steps": 2}), "model.activation"
+    name = f"{key}.name={block('Bare').name}"
+    assert "replaces_block=false" in refusal(train, recipe, name)
+    inside, whole = (train(recipe, name, f"{key}.replaces_block={answer}") for answer in ("false", "true"))
+    assert inside.status == whole.status == "finished"
+    assert inside.info["model"]["parameters"] > whole.info["model"]["parameters"]

@@ -9,7 +9,7 @@ from actbench.config.model import ActivationOverride
 from actbench.errors import BadInput
 from actbench.nn.build import activation_slots, build, slot_widths
 from actbench.nn.size import size
-from actbench.nn.width import ffn_width, widths
+from actbench.nn.width import excess_parameters, ffn_width, widths
 from support.model_sections import LENGTH, VOCABULARY, act, bert_section, gpt_section
 from support.paths import ROOT
 
@@ -105,3 +105,10 @@ def test_experts_are_matched_as_blocks_are_and_counted_without_memory():
     moe = {"experts": 256, "top_k": 8, "d_expert": 3072}
     large = gpt_section(n_layers=61, d_model=7168, n_heads=128, moe=moe, d_ff=None)
     assert size(large, 130_000, 4096)["parameters"] > 6e11  # 2.6 TB
+
+
+@pytest.mark.parametrize(("width", "excess"), [(512, 0), (516, 0), (520, 8 / 512), (640, 1 / 4)])
+def test_a_block_has_too_many_parameters_only_beyond_what_rounding_explains(width, excess):
+    matched = gpt_section(layout="llama", d_model=128, d_ff=512)  # without biases
+    assert excess_parameters(matched, act("relu"), width) == pytest.approx(excess)
+    assert excess_parameters(matched.model_copy(update={"ffn_width": "fixed"}), act("relu"), width) == 0

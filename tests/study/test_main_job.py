@@ -118,9 +118,10 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
         "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported 0.43 M 20" in screen
     )
     assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20 Your runs beside ours" in screen
-    ours = {each.activation: with_interval(each.mean, each.interval, 3, "+") for each in our_evidence()}
-    assert f"PolyReLU−SwiGLU +0.030 [+0.019, +0.041] {ours['poly_relu']} inconclusive" in screen
-    assert screen.count("RAF−GELU") == 1 and f"RAF−GELU −0.002 [−0.013, +0.009] {ours['raf']}" in screen
+    assert "PolyReLU−SwiGLU +0.030 [+0.019, +0.041]" in screen
+    assert screen.count("RAF−GELU") == 1 and "RAF−GELU −0.002 [−0.013, +0.009]" in screen
+    largest = {each.activation: each.models[-1] for each in our_evidence()}
+    assert f"PolyReLU {with_interval(largest['poly_relu'].mean, largest['poly_relu'].interval, 3, '+')} at" in screen
 
 
 @pytest.mark.slow

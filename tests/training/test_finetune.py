@@ -310,3 +310,17 @@ def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path, number, 
     with pytest.raises(Interrupted, match="the same command resumes") as caught:
         glue(seeds="0-1", jobs=jobs, epochs=100_000, settings=["patience=null"])
     assert caught.value.exit_code == code and list(tmp_path.glob("runs/*/checkpoints/last.ckpt"))
+
+
+def test_the_time_left_is_that_of_the_epochs_to_come(encoder, tmp_path, monkeypatch):
+    """The clock stands still, but for ten seconds in each epoch."""
+    now, lines, predict = [0.0], [], training.predict
+
+    def slow_predict(*arguments, **options):
+        now[0] += 10
+        return predict(*arguments, **options)
+
+    monkeypatch.setattr(training, "time", Mock(perf_counter=lambda: now[0]))
+    monkeypatch.setattr(training, "predict", slow_predict)
+    finetuned(encoder, tmp_path, lines.append, epochs=3)
+    assert re.findall(r"(\d+) s left", "\n".join(lines)) == ["20", "10", "0"]

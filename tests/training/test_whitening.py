@@ -18,6 +18,7 @@ from actbench.training.plan import plan
 from actbench.training.pretrain import Pretraining, pretrain
 from actbench.training.warm_start import has_swapped_activation, warm_start_recipe
 from support.checkpoints import RAF, imported, reference, save
+from support.faults import refusal
 from support.pretraining import results, train
 from support.toy_finetuning import SETTINGS, finetuned, plans
 
@@ -120,11 +121,11 @@ def test_any_activation_with_a_few_coefficients_per_layer_or_channel_takes_a_ste
     assert 0.5e-4 < (activation(*inputs) - before).square().mean().sqrt() < 5e-4
 
 
-def test_too_many_coefficients_get_plain_steps_and_a_warning(tiny_recipe, capsys):
+def test_too_many_coefficients_to_whiten_are_refused(tiny_recipe):
     recipe = tiny_recipe(model={"activation": {"name": "apl", "hinges": 17}}, budget={"steps": 2})
-    plain, whitened = train(recipe), train(recipe, "optimizer.activation.whiten=true")
-    assert results(plain.folder)[1] == results(whitened.folder)[1]
-    assert "the coefficients of layers 0-1 are not whitened" in capsys.readouterr().err
+    error = refusal(train, recipe, "optimizer.activation.whiten=true")
+    assert "the coefficients of layers 0-1 cannot be whitened" in error and "whiten=false" in error
+    assert train(recipe).status == "finished"
 
 
 @pytest.mark.slow

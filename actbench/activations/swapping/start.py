@@ -147,8 +147,9 @@ def started_by_options(record: SwapRecord, activation: Activation) -> set[str]:
     A user's option may have any name, so it is known by its effect: with another value, a coefficient starts elsewhere.
     """
     starts = trainable(activation)
-    if activation.not_fitted:
-        return {name for name in starts if name.endswith(activation.not_fitted)}
+    parts = [part for part in activation.modules() if isinstance(part, Activation)]  # in a gate, it is wrapped
+    if not_fitted := tuple(name for part in parts for name in part.not_fitted):
+        return {name for name in starts if name.endswith(not_fitted)}
     if is_built_in(record.name):
         has_inner_start = STARTS.intersection(record.options.get("inner_options") or {})
         return {name for name in starts if has_inner_start and name.startswith("inner.")}

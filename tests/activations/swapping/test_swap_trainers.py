@@ -229,3 +229,17 @@ def test_a_fit_leaves_the_sigmoids_of_motif_glu_unsaturated():
         value for key, value in model.state_dict().items() if key.endswith("weight") and value.shape == (3,)
     )
     torch.testing.assert_close(weight, torch.full((3,), 1 / 3))
+
+
+def test_an_optimiser_from_before_the_swap_raises_unless_another_trains_the_coefficients():
+    def step(*optimizers):
+        model(**batch).logits.sum().backward()
+        for optimizer in optimizers:
+            optimizer.step()
+
+    model, batch = build("gpt2")
+    old_parameters = set(model.parameters())
+    early = torch.optim.SGD(model.parameters(), lr=1e-6)
+    actbench.swap(model, "raf", sample=batch)
+    assert "made before actbench.swap" in refusal(step, early)
+    step(early, torch.optim.SGD([each for each in model.parameters() if each not in old_parameters], lr=1e-6))
