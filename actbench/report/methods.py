@@ -1,5 +1,6 @@
 """The methods paragraph of a paper, written from the runs: as Markdown and as LaTeX."""
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import PurePath
 from typing import NamedTuple
@@ -86,15 +87,18 @@ def _activations(family: Family, models: Sequence[Cohort]) -> Iterator[Piece]:
     baselines = dict.fromkeys(spelled(each.variant.label) for each in family.pretraining if each.is_baseline)
     others = [label for label in labels if label not in baselines]
     yield f"We compare {join(others)} with {join(baselines)}." if others and baselines else f"We train {join(labels)}."
-    has_gates = False
+    has_gates = names_gate = False
     for name, (variant, *_) in grouped(variants, lambda each: short_name(each.first.activation)).items():
         if not variant.first.recipe.model.has_feed_forward:
             continue
         if formula := declared_by(variant.first).formula:
             yield from (f" {spelled(name)} is ", Formula(formula), ".")
+            names_gate |= {"g", "v"} <= set(re.findall("[a-zA-Z]+", formula))
         elif expression := returned_expression(variant.first):
             yield from (f" {name} computes ", Code(expression), ".")
         has_gates |= variant.first.info["model"].get("d_ff", 0) not in (0, variant.first.recipe.model.d_ff)
+    if names_gate:
+        yield from (" The gate ", Formula("g"), " and the value ", Formula("v"), " are two projections of the input.")
     is_matched = not any(
         sizes_differ(each.parameters / model.parameters) for model in models for each in model.variants
     )
@@ -153,6 +157,11 @@ def _optimizer(run: Run) -> str:
     return f"uses {name} ({', '.join(settings)}) in {run.info['hardware']['precision']}, with {warmup} and then {decay}"
 
 
+def _range_of_rates(runs: Sequence[Run]) -> str:
+    rates = [run.recipe.optimizer.lr for run in runs]
+    return f"from {min(rates):g} to {max(rates):g}"
+
+
 def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterator[str]:
     tried = grouped((run for grid in grids for run in grid), lambda run: run.recipe.name)
     tuned: list[Cohort] = []
@@ -162,11 +171,12 @@ def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterato
         (tuned if len(rates) > 1 else untuned).append(model)
     if tuned:
         runs = [run for model in tuned for run in tried[model.runs[0].recipe.name]]
-        rates = {run.recipe.optimizer.lr for run in runs}
+        ranges = grouped(tuned, lambda model: _range_of_rates(tried[model.runs[0].recipe.name]))
+        spans = [f"{span} in {join(model.name for model in those)}" for span, those in ranges.items()]
         where = f"In {join(model.name for model in tuned)}, we" if untuned else "We"
         yield (
             f"{where} tune the peak learning rate of each activation on a separate seed, by the validation loss, "
-            f"over a grid from {min(rates):g} to {max(rates):g}."
+            f"over a grid {', and '.join(spans if len(spans) > 1 else ranges)}."
         )
         points = {(run.recipe.name, activation_label(run.recipe.model), run.recipe.optimizer.lr) for run in runs}
         used = [variant.first.recipe for model in tuned for variant in model.variants]

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from pylatexenc.latexencode import unicode_to_latex
 
 from actbench.errors import plain
-from actbench.report.numbers import Bold
+from actbench.report.numbers import NOTHING, Bold
 from actbench.report.spelling import spelled
 from actbench.report.tables.layout import Cells, Panel, Row, headed_once, panels
 
@@ -90,7 +90,8 @@ def grouped_table(
             spans.append(rf"\multicolumn{{{len(columns)}}}{{c}}{{{latex(heading)}}}")
             rules += rf"\cmidrule(l){{{len(shown) + 1}-{len(shown) + len(columns)}}}"
             shown += columns
-        lines = [_line([cells[i] if i else spelled(cells[i]) for i in shown]) for cells in (headers, *rows)]
+        filled = [cells for cells in rows if any(cells[i] != NOTHING for i in shown[1:])]
+        lines = [_line([cells[i] if i else spelled(cells[i]) for i in shown]) for cells in (headers, *filled)]
         for first in range(1, len(lines), PAGE_LINES):
             page = lines[first : first + PAGE_LINES]
             head = [" & ".join(spans) + r" \\", rules, lines[0]]

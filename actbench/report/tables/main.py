@@ -28,7 +28,7 @@ def main_table(family: Family, tuned: Sequence[str] = ()) -> Table:
     """CSV and JSON have a row for each model and activation. `tuned` are the recipe keys that a grid has chosen."""
     by_model = grouped([each for each in family.pretraining if not each.is_first_look], lambda each: each.cohort)
     by_model = {model: rows for model, rows in by_model.items() if len(rows) > 1} or by_model
-    columns, exported, notes = [text("activation")], [], [NOTE]
+    columns, exported, notes = [text("activation")], [], [f"{NOTE} {_seeds(by_model)}".strip()]
     cells: dict[str, dict[tuple[str, str], str]] = {}  # by activation, and then by model and heading
     runs: dict[str, list[str]] = {}
     for model, comparisons in by_model.items():
@@ -45,6 +45,15 @@ def main_table(family: Family, tuned: Sequence[str] = ()) -> Table:
     rows = [{"activation": label, "_cells": of_row, "runs": runs[label]} for label, of_row in cells.items()]
     notes += no_verdict_notes([each for comparisons in by_model.values() for each in comparisons])
     return replace(Table.of("main", TITLE, columns, rows, dict.fromkeys(notes)), exported=tuple(exported))
+
+
+def _seeds(by_model: Mapping[Cohort, Sequence[Comparison]]) -> str:
+    """As in "bert and gpt: 6 seeds."."""
+    counts = grouped(by_model, lambda model: value_range([each.value.seeds for each in by_model[model]]))
+    return " ".join(
+        f"{join(model.name for model in models)}: {count} {'seed' if count == '1' else 'seeds'}."
+        for count, models in counts.items()
+    )
 
 
 def _cell_at(model: str, heading: str) -> Callable[[Mapping[str, Any]], str | None]:
@@ -152,10 +161,7 @@ def _is_part_of_glue(suite: Suite) -> bool:
 def _notes(
     family: Family, comparisons: Sequence[Comparison], on_tasks: Mapping[Suite, Mapping[str, Comparison]]
 ) -> Iterator[str]:
-    model = comparisons[0].cohort
-    seeds = value_range([comparison.value.seeds for comparison in comparisons])
-    sentences = [f"{model.name}: {seeds} {'seed' if seeds == '1' else 'seeds'}."]
-    sentences += [f"Δ of {each.variant.label} is to {each.against}." for each in comparisons if each.against]
+    sentences = [f"Δ of {each.variant.label} is to {each.against}." for each in comparisons if each.against]
     if claimed := [each.variant.label for each in comparisons if family.claim_of(each)]:
         sentences.append(f"The hypothesis on {join(claimed)} was stated in advance, and is not corrected.")
     for suite in on_tasks:
@@ -164,5 +170,6 @@ def _notes(
         size = suite.key.train_size
         examples = f", fine-tuned on {plural(size, 'example')}" if isinstance(size, int) else ""
         sentences.append(f"{_name(suite, on_tasks)} is the mean score on {join(tasks)}{examples}.")
-    yield " ".join(sentences)
+    if sentences:
+        yield f"{comparisons[0].cohort.name}: {' '.join(sentences)}"
     yield from constant_notes(each.variant for by_label in on_tasks.values() for each in by_label.values())
