@@ -10,6 +10,7 @@ from actbench.config.sizes import apart_from_size
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
 
+COEFFICIENT_RATE = "optimizer.activation.lr"
 RATE = "optimizer.lr"
 
 

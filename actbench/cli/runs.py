@@ -278,6 +278,8 @@ def import_(
     studies = [name for name, is_imported in facts["studies"].items() if is_imported]
     if as_json:
         print_json(facts)
+    elif studies:
+        log.info(f"runs imported: {len(facts['imported'])}")
     elif facts["imported"]:
         print("\n".join(facts["imported"]), flush=True)
     for name in (studies or facts["with_code"]) if facts["with_code"] else ():

@@ -1,9 +1,12 @@
 """What a run's activation declares about itself, found without running a user's code."""
 
 import ast
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from inspect import signature
+from typing import Any, NamedTuple
 
+from actbench.activations.functions.rational import DENOMINATORS, FORMULA, RAF
 from actbench.activations.registry import get
 from actbench.analysis.curves import recorded_slots
 from actbench.config.placement import short_name
@@ -22,6 +25,8 @@ class Declared(NamedTuple):
 def declared_by(run: Run) -> Declared:
     """Asks a built-in activation's class. Of any other, the run has kept a record."""
     name = run.recipe.model.activation.name
+    if name == "raf":
+        return Declared(_rational_formula(run.recipe.model.activation.options), RAF.lr_multiplier)
     if name in SPELLINGS:
         return Declared(get(name).formula, get(name).lr_multiplier)
     with suppress(BadInput):
@@ -29,6 +34,14 @@ def declared_by(run: Run) -> Declared:
             if slot["activation"]["name"].endswith(f":{short_name(name)}") or slot["activation"]["name"] == name:
                 return Declared(slot.get("formula", ""), slot.get("lr_multiplier"))
     return Declared()
+
+
+def _rational_formula(options: Mapping[str, Any]) -> str:
+    """With the degrees and the denominator that the options choose."""
+    defaults = {key: parameter.default for key, parameter in signature(RAF.__init__).parameters.items()}
+    settings = {**defaults, **options}
+    m, n = settings["degrees"]
+    return (FORMULA % DENOMINATORS[settings["version"]]).replace("^{m}", f"^{{{m}}}").replace("^{n}", f"^{{{n}}}")
 
 
 def returned_expression(run: Run) -> str:

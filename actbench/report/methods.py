@@ -1,25 +1,26 @@
 """The methods paragraph of a paper, written from the runs: as Markdown and as LaTeX."""
 
+import math
 import re
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import PurePath
 from typing import NamedTuple
 
 from actbench.analysis.cohorts import Cohort, Variant, grouped
-from actbench.analysis.comparisons import Family
+from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.labels import activation_label
-from actbench.analysis.observations import SIZE_TOLERANCE, sizes_differ
-from actbench.analysis.tuning import is_extrapolated
+from actbench.analysis.tuning import COEFFICIENT_RATE, RATE, is_extrapolated
 from actbench.config.placement import short_name
 from actbench.config.schema import GptSection
 from actbench.report.declared import declared_by, returned_expression
 from actbench.report.findings import corpus_in_words
 from actbench.report.numbers import count, join, millions, plural, value_range
+from actbench.report.quantities import WORDINGS
 from actbench.report.spelling import spelled, task_title
 from actbench.report.tables.latex import latex
 from actbench.report.tables.scores import task_marks
-from actbench.report.tables.setup import TOKENIZERS
-from actbench.report.tables.table import markdown
+from actbench.report.tables.setup import TOKENIZERS, coefficient_settings
+from actbench.report.tables.table import markdown, value_at
 from actbench.store import Run
 
 PREAMBLE = "% \\usepackage{amsmath}\n"
@@ -63,8 +64,8 @@ class Methods(NamedTuple):
         return text.strip() + "\n"
 
 
-def methods(family: Family, grids: Sequence[Sequence[Run]]) -> Methods | None:
-    """None if nothing was pre-trained here. `grids` are the tuning runs of each grid."""
+def methods(family: Family, grids: Sequence[Sequence[Run]], keys: Sequence[str] = ()) -> Methods | None:
+    """None if nothing was pre-trained here. `grids` are the tuning runs of each grid, and `keys` what they vary."""
     compared = [each.cohort for each in family.pretraining if each.finding and not each.is_first_look]
     models = list(dict.fromkeys(compared or [each.cohort for each in family.pretraining]))
     if not models:
@@ -74,6 +75,8 @@ def methods(family: Family, grids: Sequence[Sequence[Run]]) -> Methods | None:
         *_for_each(models, _data),
         *_for_each(models, _optimizer),
         *_tuning(models, grids),
+        *_tuning_of_other_keys(grids, keys),
+        *_coefficients(models),
         *_pairing(family, models),
         *_downstream(family, models),
         *_test(family, models),
@@ -87,7 +90,7 @@ def _activations(family: Family, models: Sequence[Cohort]) -> Iterator[Piece]:
     baselines = dict.fromkeys(spelled(each.variant.label) for each in family.pretraining if each.is_baseline)
     others = [label for label in labels if label not in baselines]
     yield f"We compare {join(others)} with {join(baselines)}." if others and baselines else f"We train {join(labels)}."
-    has_gates = names_gate = False
+    names_gate = False
     for name, (variant, *_) in grouped(variants, lambda each: short_name(each.first.activation)).items():
         if not variant.first.recipe.model.has_feed_forward:
             continue
@@ -96,17 +99,16 @@ def _activations(family: Family, models: Sequence[Cohort]) -> Iterator[Piece]:
             names_gate |= {"g", "v"} <= set(re.findall("[a-zA-Z]+", formula))
         elif expression := returned_expression(variant.first):
             yield from (f" {name} computes ", Code(expression), ".")
-        has_gates |= variant.first.info["model"].get("d_ff", 0) not in (0, variant.first.recipe.model.d_ff)
     if names_gate:
         yield from (" The gate ", Formula("g"), " and the value ", Formula("v"), " are two projections of the input.")
-    is_matched = not any(
-        sizes_differ(each.parameters / model.parameters) for model in models for each in model.variants
-    )
-    if has_gates and is_matched:
-        yield (
-            " A gated activation takes a gate g and a value v, and its feed-forward block is narrower, so that all "
-            f"parameter counts of a model agree within {SIZE_TOLERANCE:.0%}."
-        )
+    if resized := dict.fromkeys(spelled(each.label) for each in variants if _has_another_width(each.first)):
+        gap = max(abs(each.parameters / model.parameters - 1) for model in models for each in model.variants)
+        yield f" With {join(resized)}, the feed-forward block has another width, to match the baseline's size."
+        yield f" The parameter counts of a model differ by at most {math.ceil(1000 * gap) / 10:g}%."
+
+
+def _has_another_width(run: Run) -> bool:
+    return run.info["model"].get("d_ff", 0) not in (0, run.recipe.model.d_ff)
 
 
 def _for_each(models: Sequence[Cohort], describe: Callable[[Run], str]) -> Iterator[str]:
@@ -115,7 +117,7 @@ def _for_each(models: Sequence[Cohort], describe: Callable[[Run], str]) -> Itera
     for description, alike in by_description.items():
         subject = f"The model {alike[0].name}" if len(alike) == 1 else f"Each of {join(each.name for each in alike)}"
         if len(by_description) == 1:
-            subject = "Each model" if len(models) > 1 else "The model"
+            subject = "Each model" if len(models) > 1 else "The model" if describe is _architecture else "It"
         yield f"{subject} {description}."
 
 
@@ -145,7 +147,10 @@ def _data(run: Run) -> str:
 
 def _optimizer(run: Run) -> str:
     optimizer, schedule = run.recipe.optimizer, run.recipe.schedule
-    name = "Muon for its matrices and AdamW otherwise" if optimizer.kind == "muon" else "AdamW"
+    name = "AdamW"
+    if optimizer.kind == "muon":
+        rate = f"peak learning rate {optimizer.muon_lr:g}, " if optimizer.muon_lr else ""
+        name = f"Muon for its matrices ({rate}momentum {optimizer.muon_momentum:g}), and otherwise AdamW"
     settings = [f"β = ({optimizer.betas[0]:g}, {optimizer.betas[1]:g})", f"weight decay {optimizer.weight_decay:g}"]
     if optimizer.clip_norm:
         settings.append(f"gradient clipping at {optimizer.clip_norm:g}")
@@ -153,8 +158,28 @@ def _optimizer(run: Run) -> str:
     decay = f"a {schedule.kind} decay of the learning rate to {end}"
     if schedule.kind == "constant":
         decay = "a constant learning rate"
-    warmup = f"a warm-up over {schedule.warmup_fraction * 100:g}% of training"
-    return f"uses {name} ({', '.join(settings)}) in {run.info['hardware']['precision']}, with {warmup} and then {decay}"
+    if schedule.warmup_fraction:
+        decay = f"a warm-up over {schedule.warmup_fraction * 100:g}% of training and then {decay}"
+    return f"uses {name} ({', '.join(settings)}) in {run.info['hardware']['precision']}, with {decay}"
+
+
+def _coefficients(models: Sequence[Cohort]) -> Iterator[str]:
+    """How the activations' own parameters are trained, where they have any."""
+    places: dict[str, dict[str, list[str]]] = {}  # by description, the models of each activation
+    for model in models:
+        for variant in model.variants:
+            rate, schedule = coefficient_settings(variant.first).values()
+            if isinstance(rate, float):
+                description = f"have a {'constant' if schedule == 'constant' else 'peak'} learning rate of {rate:g}"
+            elif rate == "frozen":
+                description = "are frozen"
+            else:
+                continue
+            places.setdefault(description, {}).setdefault(spelled(variant.label), []).append(model.name)
+    for description, models_of in places.items():
+        where = {label: f" in {join(names)}" if len(models) > 1 else "" for label, names in models_of.items()}
+        subjects = [f"of {join(labels)}{place}" for place, labels in grouped(where, where.__getitem__).items()]
+        yield f"The coefficients {' and '.join(subjects)} {description}."
 
 
 def _range_of_rates(runs: Sequence[Run]) -> str:
@@ -192,6 +217,22 @@ def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterato
             yield f"In {model.name}, the peak learning rates are {_by_activation(model.variants)}."
 
 
+def _tuning_of_other_keys(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Iterator[str]:
+    for key in keys:
+        if "." not in key or key == RATE:  # settings of fine-tuning have no dot
+            continue
+        labels: dict[str, None] = {}
+        values: dict[str, None] = {}
+        for grid in grids:
+            tried = dict.fromkeys(str(value_at(run.info["recipe"], key)) for run in grid)
+            if len(tried) > 1:
+                labels[spelled(activation_label(grid[0].recipe.model))] = None
+                values |= tried
+        if labels:
+            setting = "the learning rate of the coefficients" if key == COEFFICIENT_RATE else key
+            yield f"For {join(labels)}, we tune {setting} on a separate seed, over the values {join(values)}."
+
+
 def _by_activation(variants: Sequence[Variant]) -> str:
     return join(f"{each.first.recipe.optimizer.lr:g} ({spelled(each.label)})" for each in variants)
 
@@ -202,8 +243,10 @@ def _pairing(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
         f"Each activation is trained with {seeds} {'seed' if seeds == '1' else 'seeds'}. Runs with the same seed form "
         "a pair: they see the same batches, and weights of the same shape start from the same values."
     )
-    if n_failed := sum(len(variant.failed) for model in models for variant in model.variants):
-        yield f"We do not test an activation with a failed run; {plural(n_failed, 'run')} failed."
+    failed = [run for run in family.unfinished if run.kind == "pretrain" and run.status == "failed"]
+    if failed:
+        labels = join(dict.fromkeys(spelled(activation_label(run.recipe.model)) for run in failed))
+        yield f"We do not test an activation with a failed run; {plural(len(failed), 'run')} failed, with {labels}."
 
 
 def _downstream(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
@@ -234,5 +277,14 @@ def _test(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
         "t-tests over the seeds at the 5% level, with Holm's correction for the comparisons within each model and "
         "metric, and the 95% confidence intervals are widened to agree with the corrected tests."
     )
-    if claimed := dict.fromkeys(spelled(each.variant.label) for each in tested if family.claim_of(each)):
+    claimed = dict.fromkeys(_subject(each) for each in tested if family.claim_of(each))
+    if len(claimed) == 1:
+        yield f"Our hypothesis on {join(claimed)} was stated before the runs, and is tested without correction."
+    elif claimed:
         yield f"Our hypotheses on {join(claimed)} were stated before the runs, and each is tested without correction."
+
+
+def _subject(comparison: Comparison) -> str:
+    """As in "the loss of RAF in bert"."""
+    cohort = comparison.cohort
+    return f"the {WORDINGS[cohort.quantity].noun} of {spelled(comparison.variant.label)} in {cohort.model}"

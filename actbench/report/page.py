@@ -149,7 +149,7 @@ def write_report(
     stated = [claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims]
     # After --add, the report is about the added function, of which we have no tests.
     evidence = evidence_table(family) if text.beside_evidence and not of_added else None
-    trends, paragraph = size_trends(family.all), methods(family, tried)
+    trends, paragraph = size_trends(family.all), methods(family, tried, chosen)
     report = Report(
         title=text.title,
         note=note,

@@ -32,7 +32,7 @@ from actbench.report.figures.results import (
     plot_profiles,
 )
 from actbench.report.figures.tuning import CAPTION as TUNING_CAPTION
-from actbench.report.figures.tuning import plot_tuning, varies_rate
+from actbench.report.figures.tuning import plot_tuning, varied_rate
 from actbench.report.findings import ONE_CHECKPOINT
 from actbench.report.inspection import ANALYSES, BAND, analysis_table
 from actbench.report.provenance import provenance_tables
@@ -145,7 +145,8 @@ class Contents:
         # A checkpoint's activations learn only in fine-tuning.
         checkpoints = [cohort for cohort in family.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint]
         losses: list[Picture] = []
-        if varies_rate(grids, recipe_keys):
+        tuned = {grid[0].recipe.name for grid in grids if len({run.recipe.optimizer.lr for run in grid}) > 1}
+        if varied_rate(grids, recipe_keys):
             plot = partial(plot_tuning, grids, recipe_keys, self.colour_of)
             losses.append(self._draw("tuning", "Loss by learning rate", TUNING_CAPTION, plot))
         for cohort in models:
@@ -157,7 +158,7 @@ class Contents:
         sections = [
             Section("league", "League", [league_table(family, recipe_keys)]),
             Section("worth", "Worth in tokens", [worth_table(worth, str(family.baseline))]),
-            Section("loss", "Losses", [main_table(family, recipe_keys), *losses, *map(_collapsed, loss_tables)]),
+            Section("loss", "Losses", [main_table(family, tuned), *losses, *map(_collapsed, loss_tables)]),
             Section("tasks", "Tasks and texts", tasks_and_texts),
             Section("measures", "Further measures", [further_differences(family)]),
             Section("activations", "Learned activations", activations),

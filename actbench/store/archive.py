@@ -25,7 +25,7 @@ from actbench.errors import BadInput, Problem, RunFailed, first_line
 from actbench.files import read_json
 from actbench.store.atomic import flush, replacing, sha256
 from actbench.store.index import READ_ERRORS, read_row
-from actbench.store.private_paths import names_home, public_records
+from actbench.store.private_paths import message_without_folders, names_home, public_records
 from actbench.store.remove import IMPORTING, clean
 from actbench.store.run import FORMAT, LEFT_OUT, Run, lock_of
 from actbench.store.writer import RECORDS, UNRECORDED, files_in
@@ -314,7 +314,7 @@ def _exists(existing: Path, unpacked: Path, archive: Path) -> bool:
 def _fingerprint(run: Run) -> object:
     """What a finished run shares with its exports, whose records may have other paths."""
     if run.manifest is None:
-        return run.failure and (run.info["created"], run.failure)
+        return run.failure and (run.info["created"], message_without_folders(run.failure))
     hashes = {name: digest for name, digest in run.file_hashes.items() if name not in RECORDS}
     return run.manifest.get("finished"), hashes, run.manifest["summary"].get("headline")
 

@@ -16,11 +16,12 @@ from typing import Any, cast
 import yaml
 
 from actbench.store.run import Run, data_sha256
-from actbench.store.schema import RunInfo, Summary
+from actbench.store.schema import Failure, RunInfo, Summary
 from actbench.store.writer import RECORDS
 
 USERS_TEXT = ("labels", "classes")  # keys whose values may look like paths
 OUTSIDE = re.compile(r"(hf:)?((?:/|~/|\.\./).+)", re.DOTALL)  # a path that does not start in the working directory
+FOLDERS_IN_TEXT = re.compile(r"(?<![\w/.:])~?/(?:[^/\s'\"]+/)+")
 BETWEEN_PATHS = re.compile(r", (?=/|~/|\.\./)")
 
 
@@ -38,6 +39,10 @@ class PublicRun(Run):
     def summary(self) -> Summary:
         return cast(Summary, without_folders(Run(self.folder).summary, self.here))
 
+    @property
+    def failure(self) -> str:
+        return message_without_folders(Run(self.folder).failure)
+
 
 def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
     """The contents of those of a run's files that change: its records, and any manifest with their hashes."""
@@ -51,6 +56,8 @@ def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
         public = without_folders(data, here)
         if public != data:
             changed[name] = _as_yaml(public) if is_yaml else _as_json(public)
+    if (reason := message_without_folders(run.failure)) != run.failure:
+        changed["failure.json"] = _as_json({**run.read("failure.json", Failure), "reason": reason})
     if run.manifest is None:
         return changed
     hashes = {name: hashlib.sha256(content).hexdigest() for name, content in changed.items()}
@@ -70,6 +77,11 @@ def without_folders(data: Any, here: Path | None) -> Any:
     if isinstance(data, str):
         return ", ".join(_shortened(part, here) for part in BETWEEN_PATHS.split(data))
     return data
+
+
+def message_without_folders(message: str) -> str:
+    """An error's message, with only the name of each file that it gives by its full path."""
+    return FOLDERS_IN_TEXT.sub("", message)
 
 
 def names_home(content: Path | bytes) -> bool:

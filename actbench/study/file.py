@@ -98,7 +98,10 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     study = _with_names_of_runs(study, {recipe.model.activation_name for recipe in itertools.chain(*recipes)})
     if study.exchange_rate and len({recipe.seed for recipe in itertools.chain(*recipes)}) < ENOUGH_PAIRS:
         warnings.append(f"exchange_rate gives no figure with fewer than {ENOUGH_PAIRS} seeds")
-    for key, message, hint in (*_pooling_problems(study, jobs), *study_problems(study, recipes)):
+    for key, message, hint in (
+        *_pooling_problems(study, jobs),
+        *study_problems(study, recipes, is_complete=not problems),
+    ):
         problems.append(Problem(message, source.place(key), key, hint))
     if problems:
         for warning in warnings:  # one may be the cause

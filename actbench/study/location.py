@@ -5,8 +5,9 @@ from typing import NamedTuple
 
 from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import find_file, is_shipped
+from actbench.errors import BadInput, Problem
 from actbench.study.reading.snapshot import file_hash
-from actbench.study.record import StudyRecord, read_record
+from actbench.study.record import StudyRecord, begun_runs, read_record
 
 
 class Location(NamedTuple):
@@ -41,6 +42,21 @@ def locate(study: Path, runs: Path) -> Location:
     record = read_record(folder)
     file = find_file(study)
     return Location(file, folder, record if record and _is_record_of(file, record, folder) else None)
+
+
+def check_name_is_free(file: Path | None, folder: Path, stated: str) -> None:
+    """Raises BadInput if the folder has the report of another study file, which this one would replace.
+
+    Studies may share a folder on purpose. Each then names a file of its own for its claims, here `stated`.
+    """
+    record = file and read_record(folder)
+    if file is None or not record or record.stated != stated or _is_record_of(file, record, folder):
+        return
+    other = _file_of(record, folder)
+    is_other_installation = is_shipped(file) and other.name == file.name
+    if other.is_file() and not is_other_installation and begun_runs(record, folder, record.all_ids):
+        hint = "give this study another name; runs that both have are not trained again"
+        raise BadInput(Problem(f"{folder} has the report of {other}", str(file), "name", hint))
 
 
 def _is_record_of(file: Path, record: StudyRecord, folder: Path) -> bool:

@@ -88,7 +88,7 @@ def _variant_of(label: str) -> str:
     return with_attention(activation_in_label(label), label)
 
 
-def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problems:
+def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]], *, is_complete: bool) -> Problems:
     """Yields all problems except errors within the recipes. `recipes` holds the valid ones of each experiment."""
     all_recipes = list(itertools.chain(*recipes))
     runs = _PlannedRuns(all_recipes)
@@ -109,7 +109,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
             yield "exchange_rate", "needs one baseline for all models", "leave it or 'baselines' out"
     if study.approximation is not None:
         yield from _approximation_problems(study.approximation)
-    if not all_recipes:  # every activation would seem to be missing
+    if not all_recipes or not is_complete:  # the activations of the invalid recipes would seem to be missing
         return
 
     if wrong := list(_baselines_problems(study, runs)):

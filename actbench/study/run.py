@@ -12,6 +12,7 @@ from pydantic import Field, ValidationError
 
 from actbench.analysis.approximation import fit_once, stored_fits
 from actbench.analysis.claims import PlannedMean, Statement
+from actbench.config.reading.resolve import read_chain, validate
 from actbench.config.section import Section
 from actbench.errors import ActbenchError, BadInput, Interrupted, Problem
 from actbench.messages import log
@@ -25,10 +26,10 @@ from actbench.study.file import load_study
 from actbench.study.graph import Graph
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
-from actbench.study.location import Location
+from actbench.study.location import Location, check_name_is_free
 from actbench.study.pairing import check_device, on_one_text
 from actbench.study.reading.changes import Changes
-from actbench.study.reading.snapshot import file_hash
+from actbench.study.reading.snapshot import as_json_data, file_hash
 from actbench.study.record import StudyRecord, begun_runs, write_record, write_report_of
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.schema import Study
@@ -39,6 +40,9 @@ from actbench.training.runtime.footprint import check_model_fits
 from actbench.training.runtime.signals import interruptible
 
 STOPPED = "study stopped; the same command resumes from here"
+# The keys of a study that its report reads.
+WHAT_IS_TESTED = ("claim", "claims", "comparisons", "baseline", "baselines", "controls", "first_looks")
+HOW_IT_IS_SHOWN = ("title", "about", "note", "margin", "beside_evidence")
 RECORDING_SHARE = 0.02  # of the time, at most, goes into updating the record of a study with thousands of runs
 
 
@@ -90,6 +94,7 @@ def run_study(
     gets a model's verdicts as soon as its pre-training runs have ended, and a claim's as soon as its own runs have,
     unless that is the end of the study.
     """
+    check_name_is_free(graph.file, graph.folder, graph.study.record)
     graph = on_one_text(graph, only)
     part, finished = select(graph, only, seeds), len(graph.finished())
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
@@ -142,6 +147,7 @@ def report_study(graph: Graph) -> tuple[Path | None, int]:
     The report names runs that were begun and are not finished. Raises BadInput where the record of the claim is
     damaged.
     """
+    check_name_is_free(graph.file, graph.folder, graph.study.record)
     outcome = _report(graph)
     return outcome.report, outcome.finished
 
@@ -151,15 +157,32 @@ def report_recorded(location: Location, changes: Changes) -> tuple[Path | None, 
     record = location.record
     assert record is not None
     if location.is_edited:
+        record = _with_edits(record, location, changes)
+        write_record(record, location.folder)
+    verdicts, n_finished = write_report_of(record, location.folder)
+    return None if verdicts is None else location.folder / "report.html", n_finished
+
+
+def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> StudyRecord:
+    """The record with the file's present words and claims. New claims are checked against the experiments."""
+    snapshot = record.snapshot
+    assert snapshot is not None, "a study with a file has one"
+    source = read_chain(location.file)
+    now, before = as_json_data(source.data), snapshot.study
+    if all(now.get(key) == before.get(key) for key in WHAT_IS_TESTED):
+        study = validate(source, Study)
+        text = replace(record.text, **{key: getattr(study, key) for key in HOW_IT_IS_SHOWN})
+    else:
         study = load_study(location.file, changes).study
         n_finished = sum(run.manifest is not None for run in begun_runs(record, location.folder, record.all_ids))
         means = tuple(mean for mean in record.text.means if any(map(mean.is_claimed_by, study.all_claims)))
         text = _text(study, _statements(study, location.folder, means, n_finished), means)
         text = replace(text, added=record.text.added, files=record.text.files)
-        record = replace(record, text=text, baseline=study.baseline, baselines=study.baselines)
-        write_record(replace(record, file_hash=file_hash(location.file)), location.folder)
-    verdicts, n_finished = write_report_of(record, location.folder)
-    return None if verdicts is None else location.folder / "report.html", n_finished
+        record = replace(record, baseline=study.baseline, baselines=study.baselines)
+    reported = (*WHAT_IS_TESTED, *HOW_IT_IS_SHOWN)
+    data = {key: value for key, value in now.items() if key in reported}
+    data |= {key: value for key, value in before.items() if key not in reported}  # the experiments that have run
+    return replace(record, text=text, snapshot=replace(snapshot, study=data), file_hash=file_hash(location.file))
 
 
 def _report(graph: Graph) -> Outcome:

@@ -13,6 +13,7 @@ from scipy import stats
 
 from actbench.activations import get
 from actbench.analysis.comparisons import compare
+from actbench.analysis.grids import GRID_SEED
 from actbench.report.methods import Formula, Methods, methods
 from actbench.report.numbers import NOTHING, Bold
 from actbench.report.page import StudyText, write_report
@@ -64,7 +65,8 @@ def grids(runs):
 
 
 def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_smallest(runs):
-    table = main_table(compare(runs, "gelu", RATE), RATE)
+    table = main_table(compare(runs, "gelu", RATE), ["the-bert"])
+    assert [column.title for column in table.columns if "LR" in column.title] == ["tuned LR", "LR"]
     assert table.groups == [("", 1), ("the-bert (0.43 M)", 5), ("a-gpt (0.9 M)", 4)]
     gelu, raf = (row.cells for row in table.rows)
     low, high = stats.ttest_1samp(np.array(NOISE) - 0.1, 0).confidence_interval()
@@ -93,13 +95,44 @@ def test_the_main_table_shows_no_difference_of_survivors(tmp_path):
     assert not re.search(r"\d", raf.cells[2])
 
 
+def test_an_activation_whose_runs_all_failed_is_in_the_main_table_and_the_methods(tmp_path):
+    runs = fake_runs.pairs(tmp_path, **SMALL)
+    runs += [fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "relu", s, finished=False, **SMALL)) for s in (0, 1)]
+    family = compare(runs, "gelu")
+    assert main_table(family).rows[-1].cells[:2] == ("relu", "no result")
+    assert "2 runs failed, with ReLU" in methods(family, []).to_markdown()
+
+
+def test_the_methods_give_the_denominator_and_degrees_that_ran(tmp_path):
+    run = fake_runs.pretrain(tmp_path, "raf", **SMALL)
+    run.info["recipe"]["model"]["activation"] |= {"version": "B", "degrees": [3, 2]}
+    formula = r"\sum_{i=0}^{3} a_i x^i}{1 + \left|\sum_{j=1}^{2} b_j x^j\right|}"
+    assert formula in methods(compare([run], "gelu"), []).to_latex()
+
+
+def test_a_grid_over_the_rate_of_the_coefficients_is_in_the_methods_and_is_drawn(tmp_path):
+    def tried(rate):
+        recipe = {"optimizer": {"activation": {"lr": rate}}}
+        return fake_runs.pretrain(tmp_path, "raf", GRID_SEED, recipe=recipe, **SMALL)
+
+    runs, grid = fake_runs.pairs(tmp_path, **SMALL), [tried(0.01), tried(0.03)]
+    write_report(tmp_path, StudyText("Title", ""), runs, "gelu", ["optimizer.activation.lr"], tried=[grid])
+    assert re.search(r"For RAF, we tune [^.]* coefficients .* 0.01 and 0.03", (tmp_path / "methods.md").read_text())
+    assert (tmp_path / "figures/tuning.pdf").is_file()
+
+
+def test_quotation_marks_and_options_keep_their_look():
+    assert latex('say "no" to --add') == "say ``no'' to -{}-add"
+
+
 def test_the_methods_have_the_values_of_the_runs(runs, grids):
     paragraph = methods(compare(runs, "gelu", RATE), grids)
     values = ["1 layer,", "width 64", "4 heads", "0.43 M", "0.9 M", "20 steps", "13 sequences", "2,048", "decay 0.07"]
     values += ["fp32", "0.001 to 0.008", "6 seeds", "CoLA", "RTE", "300 training examples", "Holm", "built-in corpus"]
     for text in (paragraph.to_markdown(), paragraph.to_latex()):
         assert [value for value in values if value not in text] == []
-        assert f"${get('raf').formula}$" in text and text.index("the-bert") < text.index("a-gpt")
+        assert r"\sum_{i=0}^{5} a_i x^i}{1 + \sum_{j=1}^{4} |b_j x^j|}$" in text
+        assert text.index("the-bert") < text.index("a-gpt")
         assert "vertex" not in text and "extrapolated" not in text
     untuned = methods(compare(runs, "gelu", RATE), []).to_markdown()
     assert "0.001 (GELU) and 0.002 (RAF)" in untuned and "grid" not in untuned

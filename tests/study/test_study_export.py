@@ -13,7 +13,9 @@ import yaml
 from actbench.activations.custom.loading import UNTRUSTED_MARKER
 from actbench.report.sections import Contents
 from actbench.store import list_runs
+from actbench.store.private_paths import PublicRun, public_records
 from actbench.training.pretrain import Pretraining
+from support import fake_runs
 from support.commands import command
 from support.fake_runs import NOISE
 from support.studies import Here, experiment
@@ -174,6 +176,33 @@ def test_an_edited_study_is_exported_only_after_its_report(as_author):
     assert json.loads(command("study", "report", "paper", "--json").stdout)["finished"] == N_RUNS - 1
     assert json.loads((STUDY / "tables.json").read_text(encoding="utf-8"))["title"] == "Another title"
     command("study", "export", "paper", "-o", "new.tar")
+
+
+def test_a_new_title_needs_no_code_and_reaches_the_archive(as_author):
+    file = Path("study.yaml")
+    file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"title": "Second thoughts"}))
+    Path("more.py").unlink()
+    command("study", "report", file)
+    command("study", "export", file, "-o", "new.tar")
+    with tarfile.open("new.tar") as archive:
+        study = yaml.safe_load(archive.extractfile("paper/study.yaml"))
+    assert study["title"] == "Second thoughts" and study["experiments"][0]["recipe"] == "recipe-1.yaml"
+
+
+def test_another_file_of_the_same_name_does_not_replace_the_report(as_author):
+    record = (STUDY / "study.json").read_bytes()
+    Path("other.yaml").write_text(
+        yaml.safe_dump({"name": "paper", "title": "Other", "experiments": [experiment("femto/gpt", ["gelu"], [0])]})
+    )
+    assert "has the report of study.yaml" in command("study", "run", "other.yaml", check=2).stderr
+    assert (STUDY / "study.json").read_bytes() == record
+
+
+def test_the_message_of_a_failure_is_exported_without_folders(tmp_path):
+    run = fake_runs.pretrain(tmp_path, finished=False)
+    (run.folder / "failure.json").write_text(json.dumps({"reason": "1/2 of '/srv/secret/bad.py' and a/b, line 3"}))
+    exported = json.loads(public_records(run, None)["failure.json"])
+    assert exported["reason"] == PublicRun(run.folder, None).failure == "1/2 of 'bad.py' and a/b, line 3"
 
 
 def test_status_and_report_find_the_runs_from_another_folder(tmp_path, corpus_file, monkeypatch):

@@ -119,7 +119,9 @@ def _with_caption(name: str, title: str, blocks: list[Block], notes: Sequence[st
 
 def latex(text: str) -> str:
     """Escapes text for LaTeX and puts it on one line."""
-    escaped = "".join(map(_escaped, unicodedata.normalize("NFC", plain(" ".join(text.split())))))
+    text = unicodedata.normalize("NFC", plain(" ".join(text.split())))
+    text = re.sub(r'(?<![^\s(\[])"', "``", text)  # an opening quotation mark
+    escaped = "-{}-".join("".join(map(_escaped, part)) for part in text.split("--"))  # LaTeX would set a dash
     return re.sub(r"(?<![\w-])d\\_z(?![\w\\])", "$d_z$", escaped)  # the effect size
 
 

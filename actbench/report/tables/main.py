@@ -1,7 +1,7 @@
 """The main table of a paper: a row for each activation, and a group of columns for each model."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -17,6 +17,7 @@ from actbench.report.tables.scores import constant_mark, constant_notes, task_ma
 from actbench.report.tables.table import Column, Row, Table, text
 
 TITLE = "Validation loss in nats, and its paired difference Δ to the baseline"
+NO_RESULT = "no result"
 NOTE = (
     "Values are means over seeds, and the best is bold. * marks a significant difference (paired t-test, Holm's "
     "correction within each model); the 95% confidence intervals agree with that test. Time per step is the median "
@@ -24,8 +25,8 @@ NOTE = (
 )
 
 
-def main_table(family: Family, tuned: Sequence[str] = ()) -> Table:
-    """CSV and JSON have a row for each model and activation. `tuned` are the recipe keys that a grid has chosen."""
+def main_table(family: Family, tuned: Collection[str] = ()) -> Table:
+    """CSV and JSON have a row for each model and activation. `tuned` are the recipes with a tuned learning rate."""
     by_model = grouped([each for each in family.pretraining if not each.is_first_look], lambda each: each.cohort)
     by_model = {model: rows for model, rows in by_model.items() if len(rows) > 1} or by_model
     columns, exported, notes = [text("activation")], [], [f"{NOTE} {_seeds(by_model)}".strip()]
@@ -34,13 +35,19 @@ def main_table(family: Family, tuned: Sequence[str] = ()) -> Table:
     for model, comparisons in by_model.items():
         on_tasks = _means_over_tasks(family, model)
         records = [_record(comparison, on_tasks) for comparison in comparisons]
-        for heading, shown in _columns(comparisons, records, on_tasks, has_tuned_rate="optimizer.lr" in tuned):
+        for heading, shown in _columns(
+            comparisons, records, on_tasks, has_tuned_rate=model.runs[0].recipe.name in tuned
+        ):
             columns.append(Column(heading, True, _cell_at(model.name, heading), str, group=_heading(model)))
             for record, cell in zip(records, shown, strict=True):
                 cells.setdefault(record["activation"], {})[model.name, heading] = cell
         for record in records:
             runs.setdefault(record["activation"], []).extend(record["runs"])
             exported.append(Row((), {key: value for key, value in record.items() if key != "runs"}, record["runs"]))
+        for label in sorted(model.unfinished):
+            cells.setdefault(label, {})[model.name, "loss"] = NO_RESULT
+            runs.setdefault(label, [])
+            notes.append(f"{NO_RESULT.capitalize()}: all runs have failed or are unfinished.")
         notes += _notes(family, comparisons, on_tasks)
     rows = [{"activation": label, "_cells": of_row, "runs": runs[label]} for label, of_row in cells.items()]
     notes += no_verdict_notes([each for comparisons in by_model.values() for each in comparisons])
@@ -104,7 +111,12 @@ def _columns(
 ) -> Iterator[tuple[str, list[str]]]:
     """Yields the heading and the cells of each column of one model."""
     digits = _digits(comparisons, usual=3)
-    yield "loss", _with_best([record["validation_loss"] for record in records], fixed(digits), min)
+    losses = [record["validation_loss"] for record in records]
+    is_fair = [not (each.difference and each.difference.withheld) for each in comparisons]
+    marked = _with_best(
+        [loss if fair else None for loss, fair in zip(losses, is_fair, strict=True)], fixed(digits), min
+    )
+    yield "loss", [fixed(digits)(loss) if cell == NOTHING else cell for loss, cell in zip(losses, marked, strict=True)]
     if any(comparison.finding for comparison in comparisons):
         yield "Δ (95% CI)", [_difference(comparison, digits) for comparison in comparisons]
     yield "tuned LR" if has_tuned_rate else "LR", [f"{record['lr']:.3g}" for record in records]

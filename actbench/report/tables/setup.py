@@ -65,14 +65,15 @@ def setup_tables(family: Family) -> list[Table]:
     models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain" or cohort.from_checkpoint]
     tuned = [cohort for cohort in family.cohorts if cohort.measure == "finetune"]
     return [
-        _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining),
+        _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining, family),
         replace(
-            _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning), detail=True
+            _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning, family),
+            detail=True,
         ),
     ]
 
 
-def _table(name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run], Settings]) -> Table:
+def _table(name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run], Settings], family: Family) -> Table:
     """A row for each setting and a column for each model. CSV and JSON have a row for each model and activation."""
     cells: dict[str, dict[str, str]] = {}  # by setting and model
     exported: list[Row] = []
@@ -81,7 +82,8 @@ def _table(name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run
     for model, of_model in by_model.items():
         labelled: list[tuple[str, Settings]] = []
         for cohort in of_model:
-            for variant in cohort.variants:
+            baseline = cohort.find_variant(family.baseline_of(cohort))
+            for variant in sorted(cohort.variants, key=lambda each: each is not baseline):  # it has the usual values
                 seeds = sorted({run.info.get("finetune_seed", run.seed) for run in variant.runs.values()})
                 settings = {run.id: read(run) | {"seeds": _seeds(seeds)} for run in variant.runs.values()}
                 labelled += [(variant.label, each) for each in settings.values()]
@@ -160,7 +162,7 @@ def _pretraining(run: Run) -> Settings:
         "tokenizer": recipe.tokenizer.file or TOKENIZERS[recipe.tokenizer.kind],
         "starts from": recipe.start and Path(recipe.start.run).name,
         **_optimizer(recipe),
-        **_coefficients(run),
+        **coefficient_settings(run),
         "batch (sequences)": recipe.batch.sequences,
         "steps": run.summary["steps"],
         "tokens": run.summary["tokens"],
@@ -188,6 +190,7 @@ def _model(run: Run) -> Settings:
         "tied embeddings": _in_words(model.tie_embeddings if isinstance(model, GptSection) else True),
         "initial sd of weights": float(f"{model.weight_std:.3g}"),
         **_departures(model),
+        **({"norm placement": Default("pre")} if isinstance(model, GptSection) else {}),
         **(_departures(moe) if moe else {}),
     }
 
@@ -231,7 +234,7 @@ def _optimizer(recipe: Recipe) -> Settings:
     }
 
 
-def _coefficients(run: Run) -> Settings:
+def coefficient_settings(run: Run) -> Settings:
     """How the activation's coefficients learned, if it has any."""
     optimizer = run.recipe.optimizer
     settings = optimizer.activation
