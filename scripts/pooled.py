@@ -17,7 +17,7 @@ from statsmodels.stats.meta_analysis import combine_effects
 from study_tables import RESULTS, at_most, markdown, read_rows
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.estimates import Estimate
+from actbench.analysis.estimates import Estimate, weighted_sum
 from actbench.analysis.pooling import merged_by_seed, pooled_verdict
 from actbench.analysis.verdicts import Direction, in_words
 from actbench.report.evidence import Evidence, Model, Published
@@ -33,7 +33,8 @@ SIMILARITY = "similarity of layers"
 class Claim:
     """That `activation` is better than its rival in this measure, in these kinds of model.
 
-    `paper` is the paper's figure. `optimizer` keeps only the tests that used it.
+    `paper` is the paper's figure. `optimizer` keeps only the tests that used it. `has_one_model` says that all long
+    tests differ only in their seeds, so that their plain mean replaces the random effects.
     """
 
     text: str
@@ -43,7 +44,7 @@ class Claim:
     measure: str = LOSS
     kinds: tuple[str, ...] = DECODERS
     better: Direction = "lower"
-    pools_short_tests: bool = False
+    has_one_model: bool = False
     optimizer: str | None = None
 
     @cached_property
@@ -57,11 +58,12 @@ class Claim:
 
     @property
     def pooled_tests(self) -> list[Test]:
-        return [test for test in self.tests if test.is_long or self.pools_short_tests]
+        return [test for test in self.tests if test.is_long]
 
     @cached_property
     def estimate(self) -> Estimate:
-        return pool(self.pooled_tests)
+        tests = self.pooled_tests
+        return weighted_sum([(1 / len(tests), test.estimate) for test in tests]) if self.has_one_model else pool(tests)
 
     @property
     def n_in_favour(self) -> int:
@@ -150,7 +152,7 @@ ON_GLUE = _on_score(
 )
 RAFT = [
     RAF_IN_BERTS,
-    replace(ON_GLUE, pools_short_tests=True),  # one of its three tests is short, and the least favourable
+    replace(ON_GLUE, has_one_model=True),
     _on_score("and with all examples", "–", "raf", f"mean {ON_TASKS_THAT_COUNT}, with all examples"),
     _on_score("RAF scores higher on SQuAD", "+2.05", "raf", "score on squad, with all examples"),
 ]
@@ -315,7 +317,8 @@ the runs. This page lists those behind each verdict that rests on several.
 ## How a verdict is drawn
 
 A test is *long* if it trains on at least {tokens} tokens a parameter, and for at least {steps:,} steps. A claim's \
-verdict comes from its long tests, which are bold below. On GLUE it comes from two long tests and a short one.
+verdict comes from its long tests, which are bold below. Both long tests on GLUE with 100 examples have \
+one model, so their plain mean is tested.
 
 Tests with the same model, optimiser and seeds are first averaged into one unit, seed by seed. The units are then \
 pooled with random effects (Paule and Mandel, by statsmodels), and get a t-interval. A claim is *supported* or \

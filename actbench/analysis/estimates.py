@@ -105,3 +105,13 @@ def holm_corrected(family: Sequence[Estimate]) -> list[tuple[float | None, Inter
         remaining = sum(p >= (own_p or 0) for p in p_values if p is not None)
         intervals.append(estimate.interval(tests=max(remaining, not_rejected)))
     return list(zip(adjusted, intervals, strict=True))
+
+
+def weighted_sum(terms: Sequence[tuple[float, Estimate]]) -> Estimate:
+    """The sum of independent estimates, with the degrees of freedom of Satterthwaite (1946)."""
+    mean = sum(weight * estimate.mean for weight, estimate in terms)
+    variances = [((weight * estimate.error) ** 2, estimate.degrees) for weight, estimate in terms if estimate.error]
+    if len(variances) < len(terms):
+        return Estimate(mean)
+    total = sum(variance for variance, _ in variances)
+    return Estimate(mean, math.sqrt(total), total**2 / sum(variance**2 / degrees for variance, degrees in variances))

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from actbench.analysis.cohorts import grouped, setup
 from actbench.analysis.comparisons import Comparison
-from actbench.analysis.estimates import Estimate, paired
+from actbench.analysis.estimates import Estimate, paired, weighted_sum
 from actbench.analysis.findings import Finding
 from actbench.analysis.verdicts import Policy, Verdict, decide
 from actbench.config.sizes import apart_from_size
@@ -135,20 +135,10 @@ def slope_over_sizes(differences: Mapping[int, Mapping[Any, float]]) -> Slope | 
         estimate, n_seeds = paired(slopes), len(shared)
     elif len(set.union(*seeds_by_size)) == sum(map(len, seeds_by_size)):
         means = [(weights[size], paired(list(by_seed.values()))) for size, by_seed in differences.items()]
-        estimate, n_seeds = _weighted_sum(means), min(map(len, seeds_by_size))
+        estimate, n_seeds = weighted_sum(means), min(map(len, seeds_by_size))
     else:
         return None
     return Slope(estimate, n_seeds, decide(estimate.interval(), n_seeds, Policy(margin=None, better=None)))
-
-
-def _weighted_sum(terms: Sequence[tuple[float, Estimate]]) -> Estimate:
-    """The sum of independent estimates, with the degrees of freedom of Satterthwaite (1946)."""
-    mean = sum(weight * estimate.mean for weight, estimate in terms)
-    variances = [((weight * estimate.error) ** 2, estimate.degrees) for weight, estimate in terms if estimate.error]
-    if len(variances) < len(terms):
-        return Estimate(mean)
-    total = sum(variance for variance, _ in variances)
-    return Estimate(mean, math.sqrt(total), total**2 / sum(variance**2 / degrees for variance, degrees in variances))
 
 
 def bits_per_nat(run: Run) -> float | None:

@@ -3,6 +3,7 @@
 import pytest
 import torch
 
+from actbench.activations import create
 from actbench.config import load_recipe
 from actbench.config.model import ActivationOverride
 from actbench.config.placement import coefficient_settings, slot_names
@@ -10,6 +11,7 @@ from actbench.config.schema import ActivationOptimizer, OptimizerSection, Schedu
 from actbench.nn.bert import BertClassifier
 from actbench.nn.build import activation_slots, build
 from actbench.nn.heads import Classifier
+from actbench.training.optimization.any_model import activations_of
 from actbench.training.optimization.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
 from support.faults import refusal
 from support.model_sections import LENGTH, VOCABULARY, act, bert_section, ids
@@ -177,3 +179,8 @@ def test_eps_can_be_added_before_the_bias_correction():
         mean, square = beta1 * mean + (1 - beta1) * gradient, beta2 * square + (1 - beta2) * gradient**2
         expected -= 0.1 * (1 - beta2**t) ** 0.5 / (1 - beta1**t) * mean / (square**0.5 + 1e-6)
         assert model.weight.item() == pytest.approx(expected, abs=1e-6)
+
+
+def test_an_activation_inside_another_has_no_slot_of_its_own():
+    outer = create("glu", inner="raf")
+    assert list(activations_of(torch.nn.Sequential(torch.nn.Linear(4, 4), outer)).values()) == [outer]
