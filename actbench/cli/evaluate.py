@@ -183,7 +183,7 @@ def perplexity(
 
 def _perplexity_row(result: dict[str, Any]) -> list[str]:
     """Returns a result's cells. The text's cell says if it is training data, or unknown to the tokenizer."""
-    from actbench.data.held_out import TOLERATED_SHARE
+    from actbench.config.corpus import TOLERATED_SHARE
     from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN
 
     cells = {key: readable(key, result[key]) for key in PERPLEXITY}

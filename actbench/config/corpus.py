@@ -6,6 +6,8 @@ from pydantic import BeforeValidator, Field
 
 from actbench.config.section import Positive, PositiveFloat, Section
 
+TOLERATED_SHARE = 0.02  # of a held-out text. Unrelated documents share some quotations and stock phrases
+
 
 def _listed(files: object) -> object:
     """One file needs no list. Its name may look like a number."""

@@ -18,7 +18,6 @@ from itertools import chain
 import numpy as np
 
 NGRAM = 128  # bytes without white space: about 28 words, which two texts do not share by chance. A power of two
-TOLERATED_SHARE = 0.02  # of a held-out text. Unrelated documents share some quotations and stock phrases
 BOILERPLATE = 10  # an n-gram that a corpus has more often is typical of it, as a licence or a footer is
 MAX_BOILERPLATE = 0.5  # of a held-out text. With more, the corpus is one text many times over
 MIN_SENTENCE = 24  # bytes without white space. Shorter sentences are shared by chance

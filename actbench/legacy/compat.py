@@ -207,6 +207,15 @@ def runs_with_prefix(runs: Path, prefix: str) -> list[str]:
     return _listing(runs).get(prefix, [])
 
 
+def has_run_before_check_of_copies(runs: Path, prefix: str) -> bool:
+    """Whether such a run is from 0.1.0, which trained activations that depend on more than the files that it kept."""
+    for name in runs_with_prefix(runs, prefix):
+        with suppress(BadInput):
+            if Run(runs / name).info["environment"]["actbench"] == "0.1.0":
+                return True
+    return False
+
+
 def _names_by_prefix(runs: Path) -> dict[str, list[str]]:
     names: dict[str, list[str]] = {}
     for name in subfolders(runs):

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from actbench.config import Recipe
-from actbench.data.held_out import TOLERATED_SHARE
+from actbench.config.corpus import TOLERATED_SHARE
 from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe, source_facts
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.training_data import (

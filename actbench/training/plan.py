@@ -188,7 +188,7 @@ def _find_folder(
     if refusal:
         if not (folder / "run.json").exists():
             raise refusal
-        log.warning(f"{folder.name} depends on more than it has kept, and could not be started anew: {refusal}")
+        log.warning(f"{folder.name} is used as it was trained, but could not be started anew: {refusal}")
     names = compat.candidate_names(recipe, runs, tokens, set_facts, kept_code)
     for name in sorted(compat.with_wrong_mixture_weights(runs, names, tokens)):
         log.warning(f"{name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
@@ -211,9 +211,15 @@ def _warn_of_few_scored(n_scored: int, recipe: Recipe, tokens: TokenData) -> Non
 def _refusal_of_new_run(recipe: Recipe, runs: Path) -> BadInput | None:
     """Returns the error of the checks that are for new runs only. Raises it if no stored run can be meant."""
     try:
+        check_copies(recipe)
+    except BadInput as refusal:
+        # A later run has passed this check, so its function was another one.
+        if not compat.has_run_before_check_of_copies(runs, name_prefix(recipe)):
+            raise
+        return refusal
+    try:
         if recipe.start is None:
             check_not_block(recipe.model)
-        check_copies(recipe)
     except BadInput as refusal:
         if not compat.runs_with_prefix(runs, name_prefix(recipe)):
             raise

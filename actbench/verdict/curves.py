@@ -88,6 +88,7 @@ class Log:
         if self.seconds is None and self.step and self.step_times:
             run.seconds = self.step * median(self.step_times)
         self.extremes = min(self.extremes[0], value), max(self.extremes[1], value)
+        run.lowest = self.extremes[0]
         self.curve = hash((self.curve, self.step, value))
         # Two runs may agree in one rounded value by chance, but not in a whole curve.
         if run.n_validations > 1:

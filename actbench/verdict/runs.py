@@ -57,6 +57,7 @@ class LoggedRun:
     first_step: int | None = None
     first_epoch: float | None = None
     n_validations: int = 0
+    lowest: float = math.inf  # of all its validations
 
     # What its log says after the last validation.
     planned_steps: int | None = None

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from statistics import median_low, mode
 
 from actbench.analysis.cohorts import grouped
+from actbench.analysis.verdicts import Direction
 from actbench.verdict.runs import SAME_LENGTH, TIME_BUDGET, LoggedRun, show_label
 
 OUTLIER = 0.2  # of a variant's median. Seeds move a language model's loss by far less.
@@ -17,7 +18,7 @@ def counted(runs: Iterable[LoggedRun]) -> list[LoggedRun]:
     return [run for run in runs if not run.fault]
 
 
-def screen(runs: Sequence[LoggedRun], *, is_table: bool) -> None:
+def screen(runs: Sequence[LoggedRun], better: Direction, *, is_table: bool) -> None:
     """Sets the runs' faults and cautions."""
     for run in runs:
         if not math.isfinite(run.value) and not run.fault:
@@ -25,7 +26,8 @@ def screen(runs: Sequence[LoggedRun], *, is_table: bool) -> None:
         elif not math.isfinite(run.later_loss):
             run.fault, run.failure = f"its training loss diverged to {run.later_loss}", "diverged"
     _screen_copies(counted(runs))
-    for (_, unit), alike in grouped(counted(runs), lambda run: (run.model, run.unit)).items():
+    originals = counted(runs)
+    for (_, unit), alike in grouped(originals, lambda run: (run.model, run.unit)).items():
         ends = sorted(run.end for run in alike)
         for of_variant in grouped(alike, lambda run: run.variant).values():
             if unit:
@@ -33,6 +35,9 @@ def screen(runs: Sequence[LoggedRun], *, is_table: bool) -> None:
                 _screen_ends(counted(of_variant), ends)
             else:
                 _screen_unlabelled(of_variant)
+    for run in originals if better == "lower" else ():
+        if run.fault and run.value - run.lowest > OUTLIER * abs(run.lowest):  # it was stopped before it reached NaN
+            run.fault, run.failure = f"{run.fault}, after it rose from {run.lowest:g} to {run.value:g}", "diverged"
     repeated = {(run.model, run.variant, run.seed) for run in counted(runs) if run.seed}
     for run in runs:
         has_crashed = run.has_traceback and run.fault and not run.failure  # after its last step, that does no harm

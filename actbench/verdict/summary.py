@@ -159,9 +159,9 @@ def summarise(
         raise BadInput(Problem(f"no variant is called '{baseline}'", "--baseline", hint=nearest(baseline, variants)))
     side_files = [run for run in runs if run.is_side_file]
     runs = [run for run in runs if not run.is_side_file]
-    screen(runs, is_table=is_table)
-    faults = [Problem(run.fault, run.source) for run in runs if run.fault]
     measured = metric_named(metric, better)
+    screen(runs, measured.better, is_table=is_table)
+    faults = [Problem(run.fault, run.source) for run in runs if run.fault]
     comparisons = compare_logged(runs, baseline, measured, margin)
     if not any(each.has_results for each in comparisons):
         message = f"a verdict needs runs of {baseline} and of another variant of the same model"

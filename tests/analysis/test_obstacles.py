@@ -85,6 +85,15 @@ def test_a_constant_prediction_voids_its_task_and_the_mean(runs):
     assert verdicts(runs) == ["better", "better", "no verdict", "no verdict"]
 
 
+@pytest.mark.parametrize(("share", "has_verdict"), [(0.01, True), (0.5, False)])
+def test_a_text_that_was_trained_on_gets_no_verdict(tmp_path, share, has_verdict):
+    parents = fake_runs.pairs(tmp_path, layers=1, steps=20)
+    on_text = [fake_runs.perplexity(tmp_path, parent) for parent in parents]
+    on_text[0].summary["trained_share"] = share
+    (finding,) = (each.finding for each in compare(parents + on_text, "gelu").evaluation if each.finding)
+    assert (finding.verdict == "better") == has_verdict
+
+
 def test_a_control_with_a_constant_prediction_gets_no_verdict(runs, tmp_path):
     for seed, noise in enumerate(NOISE):
         parent = fake_runs.pretrain(tmp_path, "gelu", seed, name="brief", layers=1, steps=5)

@@ -312,6 +312,22 @@ def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path, number, 
     assert caught.value.exit_code == code and list(tmp_path.glob("runs/*/checkpoints/last.ckpt"))
 
 
+def test_a_resumed_run_counts_the_time_of_both_attempts(encoder, tmp_path, monkeypatch):
+    clock = Mock(perf_counter=Mock(return_value=1000.0))
+    monkeypatch.setattr(training, "time", clock)
+
+    def seven_seconds_later(*arguments, predict=training.predict):
+        clock.perf_counter.return_value += 7
+        signal.raise_signal(signal.SIGUSR1)
+        return predict(*arguments)
+
+    with monkeypatch.context() as patch, pytest.raises(Interrupted):
+        patch.setattr(training, "predict", seven_seconds_later)
+        finetuned(encoder, tmp_path, epochs=2)
+    clock.perf_counter.return_value = 5000.0
+    assert finetuned(encoder, tmp_path, epochs=2).summary["seconds"] == 7
+
+
 def test_the_time_left_is_that_of_the_epochs_to_come(encoder, tmp_path, monkeypatch):
     """The clock stands still, but for ten seconds in each epoch."""
     now, lines, predict = [0.0], [], training.predict

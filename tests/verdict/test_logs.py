@@ -152,6 +152,13 @@ def test_under_a_time_budget_a_slow_run_counts_and_a_killed_one_does_not():
     assert facts["failed"] == {"logs/mine/seed3.log": "it is cut off at step 500 of 744"}
 
 
+@pytest.mark.parametrize(("last", "has_failed"), [(4.7, False), (4.9, True)])
+def test_a_run_that_was_stopped_while_its_loss_rose_has_diverged(last, has_failed):
+    write("seedSEED.log", "step 100: val loss 4.0\nstep 200: val loss 3.9\nstep 900: val loss LOSS")
+    Path("logs/mine/seed3.log").write_text(f"step 100: val loss 4.0\nstep 200: val loss {last}\n")
+    assert (verdict()[1]["verdict"] == "runs failed") == has_failed
+
+
 def test_no_hint_offers_a_training_loss():
     write("seedSEED.log", "step 5 | lm loss: LOSS | val_ppl: 20.5")
     message = command("verdict", *FOLDERS, check=2).stderr

@@ -5,9 +5,10 @@ from dataclasses import replace
 from functools import partial
 from itertools import chain
 
+from actbench.config.corpus import TOLERATED_SHARE
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.corpus.source import Document
-from actbench.data.held_out import TOLERATED_SHARE, Documents, HeldOutText
+from actbench.data.held_out import Documents, HeldOutText
 from actbench.errors import BadInput, Problem
 from actbench.messages import NOTICE, log
 

@@ -23,6 +23,7 @@ import tokenizers
 from tokenizers import Tokenizer
 
 from actbench.config.corpus import (
+    TOLERATED_SHARE,
     CheckpointCorpus,
     Corpus,
     FilesCorpus,
@@ -39,7 +40,6 @@ from actbench.data.corpus.documents import open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.corpus.split_names import check_none_is_missed
 from actbench.data.facts import SetFacts, TokenFacts
-from actbench.data.held_out import TOLERATED_SHARE
 from actbench.data.hub import tokenizer_path, was_opened
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing

@@ -7,11 +7,10 @@ from itertools import pairwise
 import numpy as np
 from tokenizers import Tokenizer, models
 
-from actbench.config.corpus import FilesCorpus
+from actbench.config.corpus import TOLERATED_SHARE, FilesCorpus
 from actbench.data import cache
 from actbench.data.corpus.listing import expand
 from actbench.data.corpus.source import Source
-from actbench.data.held_out import TOLERATED_SHARE
 from actbench.data.tokens.contamination import share_in_training
 from actbench.data.tokens.token_files import (
     READ_AT_ONCE,

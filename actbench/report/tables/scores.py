@@ -10,6 +10,7 @@ from actbench.analysis.grids import tuning_mode
 from actbench.analysis.quantities import bits_per_byte, tokenizer_drops
 from actbench.analysis.statistics import Spread, spread
 from actbench.analysis.suites import TITLES, Suite, SuiteVariant
+from actbench.config.corpus import TOLERATED_SHARE
 from actbench.config.finetuning import FULL
 from actbench.messages import CONSTANT, ON_CONSTANT
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, with_mark
@@ -22,7 +23,6 @@ PAIR = text("activation", "_pair")
 MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("perplexity", show=fixed(2))
 MEAN_SCORE = number("score", "score_percent", mean_and_sd(SCORE.digits))
 MARKED_SCORE = number(MEAN_SCORE.title, lambda row: with_mark(MEAN_SCORE.cell(row), row["_mark"]))
-NOTABLE_SHARE = 0.02  # of an evaluation text that the model was trained on
 ZERO_SHOT = (
     "acc: the right continuation is the likeliest, or a last word is what greedy decoding gives. acc_norm, acc_bytes: "
     "likelihoods divided by the continuation's characters or bytes. BLiMP: mean over paradigms. se: the standard error "
@@ -230,7 +230,7 @@ def evaluation_table(family: Family) -> Table:
         summaries = comparison.variant.summaries
         row = row_of(comparison)
         trained_share = max(summary.get("trained_share") or 0 for summary in summaries)
-        if trained_share > NOTABLE_SHARE:
+        if trained_share > TOLERATED_SHARE:
             row["_text"] = f"{row['_text']} ({trained_share:.0%} training data)"
         rows.append(
             {

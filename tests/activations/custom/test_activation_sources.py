@@ -199,7 +199,9 @@ def test_what_cannot_come_along_is_refused_before_training(code, cause, project,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("value", ["float(os.environ['K'])", "json.load(open('FOLDER/two.json'))"])
-def test_a_stored_run_of_a_refused_activation_is_found(value, project, tiny_recipe, monkeypatch):
+def test_a_run_of_a_refused_activation_is_found_only_if_it_is_older_than_the_check(
+    value, project, tiny_recipe, monkeypatch
+):
     monkeypatch.setenv("K", "2")
     name = project({"act.py": f"{HEAD}K = {value}{USES_K}".replace("FOLDER", str(Path.cwd())), "two.json": "2"})
     arguments = tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1"
@@ -208,10 +210,13 @@ def test_a_stored_run_of_a_refused_activation_is_found(value, project, tiny_reci
         hashes = single_file_hashes(load_recipe(arguments[0], arguments[1:]))
         for module in ("training.plan", "legacy.compat", "training.pretrain"):
             unchecked.setattr(f"actbench.{module}.code_hashes", lambda *_, **__: hashes)
+        train(*arguments, runs="newer")
+        unchecked.setattr("actbench.store.writer.__version__", "0.1.0")
         stored = train(*arguments)
+    assert "a run cannot keep this activation" in refusal(plan_run, *arguments, runs="newer")
     said = []
     assert plan_run(*arguments, say=said.append).folder == stored.folder
-    assert any("depends on more than it has kept" in line for line in said)
+    assert any("is used as it was trained" in line for line in said)
     assert "a run cannot keep this activation" in refusal(plan_run, *arguments, "budget.steps=2")
 
 
