@@ -18,7 +18,7 @@ def counted(runs: Iterable[LoggedRun]) -> list[LoggedRun]:
     return [run for run in runs if not run.fault]
 
 
-def screen(runs: Sequence[LoggedRun], better: Direction, *, is_table: bool) -> None:
+def screen(runs: Sequence[LoggedRun], better: Direction | None, *, is_table: bool) -> None:
     """Sets the runs' faults and cautions."""
     for run in runs:
         if not math.isfinite(run.value) and not run.fault:
