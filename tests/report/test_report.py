@@ -110,7 +110,8 @@ def test_a_model_with_a_long_name_is_reported(tmp_path):
 def test_the_markdown_is_short_before_its_appendix_and_links_every_figure(reported):
     text = (reported / "report.md").read_text(encoding="utf-8")
     short, appendix = text.split("\n# Appendix\n")
-    assert re.findall(r"^## (.*)$", short, re.MULTILINE) == PARTS[:-1] and len(short.encode()) <= 6000
+    assert re.findall(r"^## (.*)$", short, re.MULTILINE) in (PARTS[:-1], PARTS[:-2])  # the set-up, if it has room
+    assert len(short.encode()) <= 6000 and "## Set-up" in text
     assert "## Runs, data and environment" in appendix and "Holm p" not in short
     linked = re.findall(r"\]\((figures/[^)]+)\)", text)
     assert {*linked} == {f"figures/{path.name}" for path in reported.glob("figures/*.svg")}
