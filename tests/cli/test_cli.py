@@ -126,7 +126,7 @@ def test_bad_input_ends_with_2_and_makes_nothing(actbench, tmp_path, monkeypatch
         ("analyze rank no-such-run --table ranks.xls", "ranks.xls: cannot write a table as '.xls'"),
         ("finetune probes --from x --tasks probe_swop", "did you mean 'probe_swap'?"),
         ("study run no.yaml", "no.yaml: no such file"),
-        ("study run no.yaml --data glue", "--data glue: expected NAME=DIR"),
+        ("study run findings --data glue", "--data glue: expected NAME=DIR"),
         ("recipe chek", "chek"),
     ):
         done = actbench(*words.split(), check=2)

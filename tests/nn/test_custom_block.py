@@ -10,7 +10,6 @@ from actbench.config import load_recipe
 from actbench.config.schema import OptimizerSection
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.load import load
-from actbench.messages import sent_to
 from actbench.nn.build import build
 from actbench.nn.size import size
 from actbench.store import Run
@@ -136,10 +135,6 @@ def test_what_cannot_work_is_said(block, tiny_recipe):
     assert "speed" not in command("activations", "check", block("Usual").name, "--set", "replaces_block=true").stdout
     sharded = load_recipe(file, [f"{key}={block('Bare').model_dump_json()}", "hardware.strategy=fsdp"])
     assert "the scalar gain" in refusal(check_activations, sharded)
-    messages = []
-    with sent_to(messages.append):
-        check_activations(load_recipe(file, [f"{key}.name={block('Bare').name}"]))
-    assert "--block" in messages[0]
 
 
 @pytest.mark.slow

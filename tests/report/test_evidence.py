@@ -46,7 +46,7 @@ def test_every_file_of_paired_runs_is_in_the_table():
     in_table = {test.source for test in evidence.all_tests()} | {name for source in SOURCES for name in source.more}
     files = {path.name.removesuffix("-runs.csv") for path in RESULTS.glob("*-runs.csv")}
     one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
-    settings = {"ladder-rates", "polycom-rates", "polynorm-settings", "polynorm-rates"}
+    settings = {"ladder-rates", "polycom-rates", "polynorm-settings", "polynorm-rates", "raft-sizes-decay"}
     same_runs = {"findings-epyc"}  # on another processor
     # Unequal budgets, and attention. The last two are read under other names.
     others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
@@ -58,6 +58,8 @@ def test_the_readmes_findings_are_the_pooled_ones():
     findings = re.findall(r"^- \*\*\[(?:RAF|Poly\w+)\].*", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE)
     for sentence, claim in zip(findings, pooled.IN_FIGURE.values(), strict=True):
         number = max(map(abs, claim.estimate.interval())) if "to within" in sentence else abs(claim.estimate.mean)
-        assert re.findall(r"\d\.\d+", sentence) == [f"{number:.3f}"]
-        assert ("no gain" in sentence) == (claim.verdict != "supported")
+        depends = claim.verdict == "depends on the set-up"
+        numbers = re.findall(r"\d\.\d+", claim.summary) if depends else [f"{number:.3f}"]
+        assert re.findall(r"\d\.\d+", sentence) == numbers
+        assert ("no gain" in sentence) == (claim.verdict == "inconclusive")
         assert ("every long test" in sentence) == (claim.n_in_favour == len(claim.pooled_tests))

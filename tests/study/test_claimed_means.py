@@ -33,7 +33,8 @@ def tuned(tmp_path, monkeypatch):
         return [runs[node.run.id][task] for task in follow_up.task_names]
 
     monkeypatch.setattr(Graph, "follow_up_runs", follow_up_runs)
-    _statements(graph_of(runs, TASKS, tmp_path), finished=0, record=True)
+    graph = graph_of(runs, TASKS, tmp_path)
+    _statements(graph.study, graph.folder, graph.claimed_means, finished=0, record=True)
     return runs
 
 
