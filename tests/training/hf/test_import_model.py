@@ -178,7 +178,9 @@ def test_a_study_of_a_pretrained_checkpoint(bert, study_file):
     report = carry_out(path).report.with_name("report.md").read_text()
     assert "is the pretrained checkpoint" in report and "swapped for raf" in report
     assert "points (2 fine-tuning seeds)" in report and report.count("for this checkpoint only") == 2, "and the figure"
-    assert "probe_swap: raf by layer" in report.replace("\\", ""), "the import itself has learned nothing"
+    assert "probe_swap: raf (outside=linear, range=[-8.0, 8.0]) by layer" in report.replace("\\", ""), (
+        "the import itself has learned nothing"
+    )
     assert [line.state for line in status(planned(path))] == ["finished"] * 4
 
 
