@@ -218,7 +218,7 @@ def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_setting
     report = json.loads(done.stdout)
     runs = [Run(Path("runs", row["runs"][0])) for row in report["results"][1::2]]
     settings = [(run.summary["steps"], run.recipe.model.d_model, run.recipe.optimizer.kind) for run in runs]
-    assert settings == [(1, 32, "adamw"), (1, 64, "adamw"), (4, 32, "adamw"), (1, 32, "muon")]
+    assert settings == [(1, 32, "adamw"), (4, 32, "adamw"), (1, 32, "muon"), (1, 64, "adamw")]
     assert {row["lr"] for row in report["results"]} == {4e-4}, "the grid ended at 2e-4, and was extended"
     assert report["trends"] == {"gelu (approximate=tanh)": None} and "--thorough" in report["command"]
     again = command(*words)
