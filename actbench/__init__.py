@@ -111,7 +111,7 @@ def swap(
     fit: bool = True,
     from_scratch: bool = False,
     matched_scale: Mapping[str, float] | None = None,
-    plain_blocks: bool = False,
+    plain_blocks: bool | None = None,
     **options: Any,
 ) -> Swap:
     """Gives each feed-forward block of any model an `activation` of its own, in place: "raf", say, or "mine.py:Act".
@@ -124,8 +124,8 @@ def swap(
 
     That suits a trained model. With `from_scratch`, nothing is fitted or whitened: the activation starts as in `try`.
     A `matched_scale` of {"input": k, "output": c} then makes it c f(k x).
-    `plain_blocks` first turns gated blocks, as LLaMA's, into plain ones of their size, in which `try` trains a function
-    of one input.
+    In a new model with gated blocks, such as LLaMA, a function of one input needs `plain_blocks`. True replaces the
+    blocks with ungated ones of the same size, as in `try`. False keeps them, and puts the function into the gate.
 
     Returns what was replaced and how far the outputs moved. In a model with an adapter of peft, the new activations
     belong to that adapter. Raises BadInput, and leaves the model as it was, if a feed-forward block's activation cannot

@@ -152,7 +152,7 @@ def draw_notes(compared: Iterable[Cohort]) -> list[str]:
             shared.setdefault(cohort.train_size, set()).update(draws)
     return [
         f"The pairs share {plural(len(draws), 'draw')} of {size:,} examples, so a verdict is about those subsets. "
-        "For one about any subset of that size, give a study's follow-up draws: per_pair."
+        "For one about any subset of that size, fine-tune in a study, without draws: shared."
         for size, draws in sorted(shared.items())
     ]
 

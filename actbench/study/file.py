@@ -96,7 +96,8 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
         warnings.append(f"--set {each.key} leaves experiment {each.experiment + 1} as it is: {each.reason}")
     recipes = [[job.recipe for job in experiment] for experiment in jobs]
     study = _with_names_of_runs(study, {recipe.model.activation_name for recipe in itertools.chain(*recipes)})
-    if study.exchange_rate and len({recipe.seed for recipe in itertools.chain(*recipes)}) < ENOUGH_PAIRS:
+    n_seeds = len({recipe.seed for recipe in itertools.chain(*recipes)})
+    if study.exchange_rate and n_seeds < ENOUGH_PAIRS:
         warnings.append(f"exchange_rate gives no figure with fewer than {ENOUGH_PAIRS} seeds")
     for key, message, hint in (
         *_pooling_problems(study, jobs),
@@ -114,6 +115,8 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
             jobs.append(its_jobs)
             added[label_of(its_jobs[0].recipe)] = activation
     all_jobs = list(itertools.chain(*jobs))
+    if n_seeds > 1:
+        all_jobs = [job.for_several_pairs() for job in all_jobs]
     snapshot = snapshot_of(source, bases, recipe_changes, list(added.values()), (job.recipe for job in all_jobs))
     return LoadedStudy(study, all_jobs, tuple(warnings), added, path, replace(snapshot, file_hash=file_hash(path)))
 

@@ -95,9 +95,10 @@ class FinetuneFollowUp(BaseFollowUp):
     list of `tasks`"""
     seeds: Annotated[Several[Seed], Field(min_length=1)]
     """of fine-tuning; each draws the examples, their order and the head"""
-    draws: Literal["shared", "per_pair"] = "shared"
+    draws: Literal["shared", "per_pair"] | None = None
     """`per_pair` adds 1000 times the pre-training seed to these seeds, so each pair gets
-    [its own examples](studies.md#follow-ups). `shared`: all pairs get the same"""
+    [its own examples](studies.md#follow-ups). `shared`: all pairs get the same. null: `per_pair` if there is a
+    `train_size` and the study has several pre-training seeds, and `shared` otherwise"""
     data: PathText | None = None
     """the data's folder, relative to the working folder; null or `hub`: download it. Not for `probes`"""
     settings: FinetuneSettings = FinetuneSettings()
@@ -121,9 +122,22 @@ class FinetuneFollowUp(BaseFollowUp):
             raise ValueError("a grid would be chosen on the set that is reported on: give no grid, or protocol raft")
         if self.finetune == "probes" and self.data is not None:
             raise ValueError("probes are built in: data is for glue")
-        if self.draws == "per_pair" and max(self.seeds) >= SEEDS_PER_PAIR:
-            raise ValueError(f"draws: per_pair needs seeds below {SEEDS_PER_PAIR}, or two pairs might share one")
         return self
+
+    def for_several_pairs(self) -> FinetuneFollowUp:
+        """Gives each pair its own subset of the training examples, unless the user has set `draws`.
+
+        If all pairs shared their subsets, the confidence interval would leave out the variance between subsets.
+        """
+        if self.draws is None and self.settings.train_size:
+            return self.model_copy(update={"draws": "per_pair"})
+        return self
+
+    @property
+    def has_colliding_seeds(self) -> bool:
+        """Whether `seeds_for` could give the same fine-tuning seed to two pairs, although `draws` forbids that."""
+        remainders = {seed % SEEDS_PER_PAIR for seed in self.seeds}
+        return self.draws == "per_pair" and len(remainders) < len(set(self.seeds))
 
     def seeds_for(self, pretraining_seed: int) -> list[int]:
         """The fine-tuning seeds of every model with this seed, whatever its activation, and of its controls."""

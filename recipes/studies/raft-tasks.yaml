@@ -42,6 +42,7 @@ experiments:
         finetune: glue
         tasks: &tasks [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0, 1, 2]
+        draws: shared          # as in the published runs
         settings: {train_size: 100, precision: fp32}
       - &all
         finetune: glue
@@ -55,6 +56,7 @@ experiments:
       - finetune: glue
         tasks: *tasks
         seeds: [0, 1, 2]
+        draws: shared
         settings: {tune: fixed-activation, train_size: 100, precision: fp32}
       - finetune: glue
         tasks: *tasks

@@ -27,7 +27,7 @@ def test_each_pair_and_its_control_can_have_their_own_examples(tiny_recipe, stud
     def n_draws(plans):
         return len({str(plan.train_and_selection()) for plan in plans})
 
-    shared, per_pair = finetunings(), finetunings("glue.draws=per_pair")
+    shared, per_pair = finetunings("glue.draws=shared"), finetunings()
     assert [plan.seed for plan in shared] == [0, 1] * 5
     assert [plan.seed for plan in per_pair] == [0, 1, 7000, 7001, 0, 1, 7000, 7001, 7000, 7001]
     assert (n_draws(shared), n_draws(per_pair)) == (2, 4)

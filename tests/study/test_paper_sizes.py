@@ -119,7 +119,7 @@ def test_rafts_study_is_the_released_one_with_more_seeds_and_their_own_draws():
     for old, new in zip(released, recommended[:2], strict=True):
         assert old.recipe == new.recipe
         for shared, own in zip(old.follow_ups, new.follow_ups, strict=True):
-            assert shared.draws == "shared" and own.model_dump() == shared.model_dump() | {"draws": "per_pair"}
+            assert shared.draws is None and own.model_dump() == shared.model_dump() | {"draws": "per_pair"}
 
 
 @pytest.mark.slow

@@ -5,7 +5,6 @@ plain (plain_blocks.py), but it gives no block a gate.
 """
 
 import json
-import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -44,11 +43,15 @@ def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | No
     return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
 
 
-def check_blocks(name: str, options: Mapping[str, Any], slots: Sequence[Slot], from_scratch: bool) -> None:
-    """Raises BadInput if these blocks cannot compute the activation, and warns if they add a gate to a new model's."""
+def check_blocks(
+    name: str, options: Mapping[str, Any], slots: Sequence[Slot], from_scratch: bool, may_keep_gates: bool
+) -> None:
+    """Raises BadInput if these blocks cannot compute the activation, or would gate it unasked in a new model."""
     if not is_gated(get(name), options):
-        if from_scratch and any(slot.is_gated for slot in slots):
-            warnings.warn(_gate_was_not_tried(name, options), stacklevel=4)
+        if from_scratch and not may_keep_gates and any(slot.is_gated for slot in slots):
+            message = f"try trains '{name}' in ungated blocks, {PLAIN}, but this model's are gated, {GATED}"
+            hint = "add plain_blocks=True to replace the blocks, or plain_blocks=False to put it into their gates"
+            raise BadInput(Problem(message, hint=hint))
         return
     for slot in slots:
         if not slot.is_gated:
@@ -67,17 +70,6 @@ def takes_value(name: str, options: Mapping[str, Any], width: int) -> bool:
     if not is_gated(get(name), options):
         return False
     return not is_built_in(name) or not is_product(example(name, _numbered(name, options), width))
-
-
-def _gate_was_not_tried(name: str, options: Mapping[str, Any]) -> str:
-    gated = "a function of (gate, value) that returns this product"
-    if is_built_in(name):
-        inner_options = f", inner_options={dict(options)}" if options else ""
-        gated = f'"glu(inner={name!r}{inner_options})"'
-    return (
-        f"try trains '{name}' in plain blocks, {PLAIN}, but this model's are gated, {GATED}, so its result may not "
-        f"hold here: add plain_blocks=True, or give both try and swap {gated}"
-    )
 
 
 def options_in_slot(name: str, options: Mapping[str, Any], slot: Slot, slots: Sequence[Slot]) -> Mapping[str, Any]:

@@ -122,7 +122,7 @@ def swap(
     fit: bool,
     from_scratch: bool,
     matched_scale: Mapping[str, float] | None,
-    plain_blocks: bool = False,
+    plain_blocks: bool | None = None,
 ) -> Swap:
     """See `actbench.swap`."""
     _check_types(model, text)
@@ -153,7 +153,7 @@ def swap(
             check_downstream(model, chosen, sample)
 
         with torch.device("cpu"), fp32_by_default():
-            check_blocks(name, options, chosen, from_scratch)
+            check_blocks(name, options, chosen, from_scratch, may_keep_gates=plain_blocks is not None)
             built = []
             for slot in chosen:
                 of_slot = options_in_slot(name, options, slot, slots)

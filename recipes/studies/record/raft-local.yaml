@@ -26,8 +26,10 @@ experiments:
       - finetune: glue
         tasks: [sst2]
         seeds: [0]
+        draws: shared          # as in the published runs
         settings: {train_size: 20000, epochs: 1, lr: 7e-4, warmup_fraction: 0.1, precision: fp32}
       - finetune: glue
         tasks: [qqp]
         seeds: [0]
+        draws: shared
         settings: {train_size: 6700, epochs: 2, lr: 5e-4, warmup_fraction: 0.1, precision: fp32}

@@ -31,45 +31,57 @@ experiments:
     follow_ups:
       - finetune: glue         # RAFT with its functions as pre-training left them
         seeds: [0, 1, 2, 3, 4]
+        draws: shared          # as in the published runs
         settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue         # biases and functions, at rates of their own; a grid of one, so that it may be set beside the others
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: glue
         tasks: [stsb, qnli, sst2]
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mnli, cola]
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mrpc, qqp, rte, wnli]
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 1e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {train_size: 300, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {tune: fixed-activation, train_size: 300, lr: 5e-4, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {tune: bitfit+activation, train_size: 300, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: glue         # biases alone
         seeds: [0, 1, 2, 3, 4]
+        draws: shared
         settings: {tune: bitfit, train_size: 100, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
 

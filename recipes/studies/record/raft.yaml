@@ -26,6 +26,7 @@ experiments:
       - finetune: probes       # the paper: GLUE, 100 examples, ten seeds
         tasks: [probe_shuffle] # a stand-in task; models so small are at chance on the others
         seeds: [0, 1]
+        draws: shared          # as in the published runs
         settings:
           train_size: 100
           epochs: 20           # paper

@@ -106,14 +106,14 @@ def test_gated_blocks_are_told_from_plain_ones(kind):
     assert [slot.is_gated for slot in all_slots(build(kind)[0]) if slot.width] == [is_gated] * 2
 
 
-def test_a_plain_function_in_a_gated_block_is_named_as_try_would_train_it():
-    (warned, batch), (named, _) = build("llama"), build("llama")
-    with pytest.warns(UserWarning, match="this model's are gated") as caught:
-        actbench.swap(warned, "poly_norm(order=2)", from_scratch=True)
-    actbench.swap(named, str(caught[0].message).split('"')[1], from_scratch=True)
-    for model in (warned, named):
+def test_a_function_of_one_input_goes_into_a_new_models_gates_only_on_request():
+    (asked, batch), (named, _) = build("llama"), build("llama")
+    assert "plain_blocks=False" in refusal(actbench.swap, asked, "poly_norm(order=2)", from_scratch=True)
+    actbench.swap(asked, "poly_norm(order=2)", from_scratch=True, plain_blocks=False)
+    actbench.swap(named, "glu(inner='poly_norm', inner_options={'order': 2})", from_scratch=True)
+    for model in (asked, named):
         train(model, batch, torch.optim.SGD(actbench.parameter_groups(model, lr=0.01)))
-    torch.testing.assert_close(logits(named, batch), logits(warned, batch))
+    torch.testing.assert_close(logits(named, batch), logits(asked, batch))
 
 
 def test_what_cannot_be_as_in_try_is_refused():
