@@ -21,7 +21,7 @@ MAX_WORD, MAX_COMPARED = 200, 200_000
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
-def plain(text: str) -> str:
+def strip_control_chars(text: str) -> str:
     """The text with a replacement character for each control character; line ends and tabs stay."""
     return _CONTROL.sub("\N{REPLACEMENT CHARACTER}", text)
 
@@ -29,7 +29,7 @@ def plain(text: str) -> str:
 def say(message: str) -> None:
     """Prints a message on stderr at once, as plain text. A closed terminal or pipe ends the messages, not the run."""
     try:
-        print(plain(message), file=sys.stderr, flush=True)
+        print(strip_control_chars(message), file=sys.stderr, flush=True)
     except OSError:
         sys.stderr = io.StringIO()  # or Python would fail to flush it at exit
 

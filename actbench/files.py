@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, TextIO
 
-from actbench.errors import BadInput, Problem, plain
+from actbench.errors import BadInput, Problem, strip_control_chars
 
 RUNS = Path("runs")  # the folder of runs, unless $ACTBENCH_RUNS or an argument names another
 COMPRESSED = (".gz", ".zst")
@@ -130,7 +130,7 @@ def csv_cell(value: Any) -> Any:
     """Prevents CSV injection: text that a spreadsheet would evaluate gets a leading apostrophe."""
     if not isinstance(value, str):
         return value
-    text = plain(value)
+    text = strip_control_chars(value)
     try:
         float(text)
     except ValueError:

@@ -20,7 +20,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.estimates import Estimate, weighted_sum
 from actbench.analysis.pooling import merged_by_seed, pooled_verdict
 from actbench.analysis.verdicts import Direction, in_words
-from actbench.report.evidence import Evidence, Model, Published
+from actbench.report.evidence import ClaimEvidence, Model, Published
 from actbench.report.figures.evidence import plot_evidence
 from actbench.report.numbers import fixed, millions, value_range, with_interval
 from actbench.report.spelling import spelled
@@ -239,7 +239,7 @@ def _shapes() -> str:
     return markdown(["in", "variance between the layers", "p"], lines)
 
 
-def evidence() -> list[Evidence]:
+def evidence() -> list[ClaimEvidence]:
     """What the README's figure shows, and what `make reproduce` holds a reader's runs against."""
     panels = []
     for title, claim in IN_FIGURE.items():
@@ -252,7 +252,7 @@ def evidence() -> list[Evidence]:
             shape = setup.layers, setup.width, setup.sequence_length
             models.append(Model(shape, setup.optimizer.lower(), setup.parameters, mean, (low, high)))
         family = "bert" if BERT in claim.kinds else "gpt"
-        panels.append(Evidence(title, claim.activation, claim.against, family, models, _published(claim)))
+        panels.append(ClaimEvidence(title, claim.activation, claim.against, family, models, _published(claim)))
     return panels
 
 

@@ -22,7 +22,7 @@ RESIZE = "resize_block"  # whether the defaults that size a block are replaced; 
 AS_RELEASED = "read_as_in_0_2"  # the option with which a stored run is loaded, if today's rules would change it
 
 
-class Surroundings(NamedTuple):
+class BlockContext(NamedTuple):
     """What a block may know of its model besides D. The defaults are for checks outside a model."""
 
     inner_width: int | None = None  # None: 4 D
@@ -36,7 +36,7 @@ def is_block(options: Mapping[str, Any]) -> bool:
     return options.get(BLOCK) is True
 
 
-def is_plain(cls: type) -> bool:
+def is_wrapped_module(cls: type) -> bool:
     """Whether the class wraps a plain nn.Module or function, which was not written for actbench."""
     return getattr(cls, "_wraps_plain_code", False)
 
@@ -60,7 +60,7 @@ def with_width(cls: type, options: Mapping[str, Any], width: int | None) -> dict
 def takes_width(cls: type, parameter: inspect.Parameter) -> bool:
     """Whether the argument receives F. Defaults are kept: `width=2` in published code may be a bump's width."""
     if parameter.name == WIDTH and not isinstance(parameter.default, float):
-        return parameter.default in (None, parameter.empty) or not is_plain(cls)
+        return parameter.default in (None, parameter.empty) or not is_wrapped_module(cls)
     return parameter.name in WIDTH_ALIASES and parameter.default is parameter.empty
 
 

@@ -10,7 +10,7 @@ import math
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
-from actbench.activations.arguments import groups, is_block, is_plain, with_width
+from actbench.activations.arguments import groups, is_block, is_wrapped_module, with_width
 from actbench.activations.context import seeded, widen
 from actbench.activations.custom.construction import construct_custom
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 def is_custom(cls: type[Activation]) -> bool:
     """Whether its code may do anything, and so needs the guards of custom/. actbench's own classes do not."""
-    return is_plain(cls) or not cls.__module__.startswith("actbench.")
+    return is_wrapped_module(cls) or not cls.__module__.startswith("actbench.")
 
 
 def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> Activation:
@@ -40,7 +40,7 @@ def is_gated(cls: type[Activation], options: Mapping[str, Any]) -> bool:
     """Whether it takes a gate and a value."""
     if is_block(options):
         return False
-    if is_plain(cls):
+    if is_wrapped_module(cls):
         return cast("type[Plain]", cls).is_gated_with(options)
     return cls.gated
 
@@ -49,6 +49,6 @@ def suitable_width(cls: type[Activation], options: Mapping[str, Any], near: int)
     """A width at which the activation works: preferably `near`, rounded up to a multiple of its groups."""
     n_groups = groups(options)
     preferred = math.ceil(near / n_groups) * n_groups
-    if is_plain(cls):
+    if is_wrapped_module(cls):
         return cast("type[Plain]", cls).working_width(options, preferred)
     return cls.fixed_width(options) or preferred

@@ -32,7 +32,7 @@ class EagerForm(ABC):
 
     def __call__(self, x: Tensor, *coefficients: Tensor) -> Tensor:
         """Computes the function by hand where that is possible, and otherwise by its formula."""
-        if all(is_ordinary(tensor) and tensor.dtype == x.dtype for tensor in (x, *coefficients)):
+        if all(is_dense_cpu_tensor(tensor) and tensor.dtype == x.dtype for tensor in (x, *coefficients)):
             with suppress(RuntimeError):  # torch.func refuses _ByHand, even where it transforms none of its inputs
                 output: Tensor = _ByHand.apply(self, x, *coefficients)
                 return output
@@ -51,14 +51,14 @@ class _ByHand(torch.autograd.Function):
 
     @staticmethod
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
-        if is_ordinary(grad) and not torch.is_grad_enabled():  # it is enabled for a second derivative
+        if is_dense_cpu_tensor(grad) and not torch.is_grad_enabled():  # it is enabled for a second derivative
             return None, *ctx.form.backward(grad, *ctx.saved_tensors)
         inputs = ctx.saved_tensors[: len(ctx.needs_input_grad) - 1]
         pull_back = torch.func.vjp(ctx.form.formula, *inputs)[1]
         return None, *pull_back(grad)
 
 
-def is_ordinary(tensor: Tensor) -> bool:
+def is_dense_cpu_tensor(tensor: Tensor) -> bool:
     """Whether a tensor is just numbers in the CPU's memory, which nothing traces or transforms."""
     if torch.jit.is_tracing():
         return False

@@ -17,7 +17,7 @@ from actbench.activations.arguments import (
     BLOCK,
     RESIZE,
     WIDTH,
-    Surroundings,
+    BlockContext,
     in_layer,
     is_block,
     parameters_of,
@@ -115,7 +115,7 @@ def _block_options_model(cls: Any, sizes: frozenset[str]) -> type[BaseModel]:
         fields = _fields(cls, get_type_hints(cls.__init__, include_extras=True))
     except NameError:  # it was pasted without the class of its config
         fields = _fields(cls, {})
-    provided = block_arguments(cls, {}, 1, Surroundings())
+    provided = block_arguments(cls, {}, 1, BlockContext())
     for parameter in parameters_of(cls):
         annotation, default = fields[parameter.name]
         may_be_dropout = isinstance(default, float) and 0 < default < 1

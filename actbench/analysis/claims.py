@@ -14,7 +14,7 @@ from typing import Annotated, Literal, NamedTuple, get_args
 from pydantic import AwareDatetime, BeforeValidator, Field
 
 from actbench.analysis.cohorts import Cohort, grouped
-from actbench.analysis.comparisons import Comparison, Family, PlannedComparison
+from actbench.analysis.comparisons import Comparison, ComparisonSet, PlannedComparison
 from actbench.analysis.controls import ControlTest
 from actbench.analysis.estimates import Estimate, Interval, holm_corrected
 from actbench.analysis.findings import Finding
@@ -245,7 +245,9 @@ def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime 
     return time
 
 
-def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tuple[Verdict, tuple[ClaimFinding, ...]]:
+def judge(
+    claim: Claim, family: ComparisonSet, means: Sequence[PlannedMean] = ()
+) -> tuple[Verdict, tuple[ClaimFinding, ...]]:
     """Returns the worst verdict over all models that the claim covers, and each model's finding.
 
     A claim on one of the study's `means` cannot be judged until each of its tasks has a result.
@@ -276,7 +278,7 @@ def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tu
     return worst_verdict(findings), tuple(findings)
 
 
-def _absent_tasks(claim: Claim, means: Sequence[PlannedMean], family: Family) -> Iterator[ClaimFinding]:
+def _absent_tasks(claim: Claim, means: Sequence[PlannedMean], family: ComparisonSet) -> Iterator[ClaimFinding]:
     suites = [suite for suite in family.suites if suite.quantity == claim.quantity]
     for mean in means:
         present = [suite.tasks for suite in suites if mean.is_plan_of(suite)] or [[]]
@@ -293,7 +295,7 @@ def worst_verdict(findings: Sequence[ClaimFinding]) -> Verdict:
     return min((finding.verdict for finding in findings), key=get_args(Verdict).index)
 
 
-def evidence(claim: Claim, family: Family) -> list[Comparison]:
+def evidence(claim: Claim, family: ComparisonSet) -> list[Comparison]:
     """Returns the comparison of each model that the claim rests on. For shapes, only its variant counts."""
     if claim.about == "result":
         return [comparison for comparison in family.with_derived if claim.is_about(comparison)]
@@ -301,7 +303,7 @@ def evidence(claim: Claim, family: Family) -> list[Comparison]:
     return [each for each in covered if each.variant is each.cohort.find_variant(claim.activation)]
 
 
-def _tests(claim: Claim, family: Family) -> dict[Comparison, Test]:
+def _tests(claim: Claim, family: ComparisonSet) -> dict[Comparison, Test]:
     """Returns each comparison's test after Holm's correction."""
     tests: dict[Comparison, Test] = {}
     for question in grouped(family.with_derived, family.family_of).values():
@@ -342,7 +344,7 @@ def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
     return f"no finished run of the model '{claim.model}'"
 
 
-def _finding(claim: Claim, comparison: Comparison, family: Family, test: Test) -> ClaimFinding:
+def _finding(claim: Claim, comparison: Comparison, family: ComparisonSet, test: Test) -> ClaimFinding:
     model = comparison.cohort.name
     if claim.about == "shapes":
         if comparison.variant.failed:

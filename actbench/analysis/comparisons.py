@@ -11,9 +11,8 @@ from typing import Literal, get_args
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key, setup
 from actbench.analysis.controls import ControlTest
-from actbench.analysis.courses import Course
-from actbench.analysis.findings import Finding, Question
-from actbench.analysis.findings import compare as compare_observations
+from actbench.analysis.courses import GainRetention
+from actbench.analysis.findings import Finding, Question, compare
 from actbench.analysis.from_runs import Tuned, failures_in, observations_of, tuned_by
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
@@ -56,7 +55,7 @@ class Comparison:
     stated: bool = False
     against: str | None = None  # the partner's label, unless that is the baseline as usual
     control: ControlTest | None = None  # if the study gives its model a control
-    course: Course | None = None  # if the study gives its model a first look
+    course: GainRetention | None = None  # if the study gives its model a first look
     is_first_look: bool = False
 
     @property
@@ -78,7 +77,7 @@ class Comparison:
 
 
 @dataclass(frozen=True)
-class Family:
+class ComparisonSet:
     """All comparisons with `baseline`, plus the `stated` pairs."""
 
     baseline: Baseline
@@ -151,7 +150,7 @@ class Family:
         return estimates
 
 
-def compare(
+def compare_runs(
     runs: Sequence[Run],
     baseline: Baseline,
     chosen: Sequence[str] = (),
@@ -160,12 +159,12 @@ def compare(
     claim_of: Callable[[Comparison], Hashable] = lambda comparison: None,
     controls: Mapping[str, str] | None = None,
     tuning_runs: Sequence[Run] = (),
-) -> Family:
+) -> ComparisonSet:
     """Compares the finished runs within their cohorts, the baseline first.
 
     Give the failed runs too, since they rule out a verdict. `controls` has the control of some models, by their
     recipes' names. `chosen` are the keys of grids (see `cohorts`), and `tuning_runs` have tried their points.
-    `claim_of` returns the claim about a comparison, if one was stated in advance; see `Family.family_of`.
+    `claim_of` returns the claim about a comparison, if one was stated in advance; see `ComparisonSet.family_of`.
     """
     further = list(_further_cohorts(runs, chosen))
     runs = [run for run in runs if run.kind != ANALYSIS]
@@ -186,7 +185,7 @@ def compare(
     of_tasks = suites(comparable + further)
     averaged = [suite for suite in of_tasks if len(suite.tasks) > 1 and suite.variants]
     derived = list(_all_pairs([*further, *averaged], baseline, stated))
-    family = Family(
+    family = ComparisonSet(
         baseline,
         finished,
         pretraining=to_baseline("pretrain"),
@@ -210,7 +209,7 @@ def compare(
     return family
 
 
-def compare_with(family: Family, variants: Sequence[Variant], partner: Variant) -> list[Comparison]:
+def compare_with(family: ComparisonSet, variants: Sequence[Variant], partner: Variant) -> list[Comparison]:
     """Compares further variants with one of their cohort, as a family of tests of their own."""
     (cohort,) = (cohort for cohort in family.cohorts if partner in cohort.variants)
     others = [variant for variant in cohort.variants if variant in variants and variant is not partner]
@@ -219,7 +218,7 @@ def compare_with(family: Family, variants: Sequence[Variant], partner: Variant) 
     return comparisons
 
 
-def control_finding(family: Family, suite: Suite, control: Suite) -> Finding | None:
+def control_finding(family: ComparisonSet, suite: Suite, control: Suite) -> Finding | None:
     """A control against the suite's baseline, tested alone. None without a baseline, or if the control lacks a task."""
     baseline = suite.find_variant(family.baseline_of(suite))
     if baseline is None or not set(suite.tasks) <= set(control.tasks):
@@ -232,11 +231,11 @@ def control_finding(family: Family, suite: Suite, control: Suite) -> Finding | N
                 # A control is meant to differ from its model in how it was trained.
                 observations.append(replace(each, setup=None, variant=name, parameters=None, conditions={}))
     question = Question(control.model, baseline.label, obstacle=ONE_CHECKPOINT if control.from_checkpoint else None)
-    (finding,) = compare_observations(observations, [question], Policy(margin=family.margin))
+    (finding,) = compare(observations, [question], Policy(margin=family.margin))
     return finding
 
 
-def _answer(family: Family, comparisons: Sequence[Comparison], tuned: Tuned = ()) -> None:
+def _answer(family: ComparisonSet, comparisons: Sequence[Comparison], tuned: Tuned = ()) -> None:
     """Gives each comparison that has a partner its finding."""
     questions = {}
     for each in comparisons:
@@ -247,7 +246,7 @@ def _answer(family: Family, comparisons: Sequence[Comparison], tuned: Tuned = ()
     observations: list[Observation] = []
     for cohort in dict.fromkeys(each.cohort for each in questions):
         observations += observations_of(cohort, failures, tuned)
-    findings = compare_observations(observations, list(questions.values()), Policy(margin=family.margin))
+    findings = compare(observations, list(questions.values()), Policy(margin=family.margin))
     for comparison, finding in zip(questions, findings, strict=True):
         comparison.finding = finding
 
@@ -277,7 +276,7 @@ def _all_pairs(
         yield from filter(None, (_stated(cohort, pair, name) for pair in stated))
 
 
-def _test_control(family: Family, model: str, control: str) -> None:
+def _test_control(family: ComparisonSet, model: str, control: str) -> None:
     """Gives each of the model's comparisons the test of its measure. A control that lacks the measure has no pairs."""
 
     def measurement(cohort: Cohort) -> object:
@@ -350,7 +349,7 @@ def result_of(run: Run) -> float:
     return values_of(run)[main_quantity(run.task)]
 
 
-def compare_finetuning_seeds(family: Family) -> list[Comparison]:
+def compare_finetuning_seeds(family: ComparisonSet) -> list[Comparison]:
     """Returns comparisons over fine-tuning seeds, for models that were all tuned from one pre-training seed.
 
     As in RAFT (Fang et al. 2023). They hold only for these weights and do not generalise to other pre-training seeds,

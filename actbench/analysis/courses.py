@@ -10,7 +10,7 @@ from actbench.analysis.statistics import Difference, half_width, ratio_interval,
 from actbench.analysis.verdicts import Policy, decide
 
 
-class Course(NamedTuple):
+class GainRetention(NamedTuple):
     """A difference of losses at the first look and after the long runs, on the seeds that both have.
 
     `share` is the late difference over the early one. It and its interval are None without a sure early lead.
@@ -24,15 +24,15 @@ class Course(NamedTuple):
     interval: Interval | None = None
 
 
-def course_of(
+def gain_retention(
     early: Mapping[int, float], late: Mapping[int, float], early_steps: int, late_steps: int
-) -> Course | None:
+) -> GainRetention | None:
     """Takes the paired differences by seed. Returns None if the two lengths have no seed in common."""
     seeds = sorted(early.keys() & late.keys())
     if not seeds:
         return None
     before, after = [early[seed] for seed in seeds], [late[seed] for seed in seeds]
-    course = Course(early_steps, late_steps, t_test(before), t_test(after))
+    course = GainRetention(early_steps, late_steps, t_test(before), t_test(after))
     if decide(course.early.interval_95, len(seeds), Policy()) != "better":
         return course
     critical_t = half_width(1.0, len(seeds)) * math.sqrt(len(seeds))

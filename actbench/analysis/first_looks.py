@@ -3,14 +3,14 @@
 from collections.abc import Mapping
 
 from actbench.analysis.cohorts import grouped, setup
-from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.courses import course_of
+from actbench.analysis.comparisons import Comparison, ComparisonSet
+from actbench.analysis.courses import gain_retention
 
 # The keys in which short and long runs may differ. A warm-up of so many steps is another fraction of each.
 FOLLOW_THE_LENGTH = ("budget.steps", "budget.tokens", "budget.minutes", "optimizer.lr", "schedule.warmup_fraction")
 
 
-def add_first_looks(family: Family, first_looks: Mapping[str, str]) -> None:
+def add_first_looks(family: ComparisonSet, first_looks: Mapping[str, str]) -> None:
     """Marks the first looks, and gives each difference in their models' validation loss its course."""
     on_loss = [each for each in family.all if each.cohort.measure == "pretrain"]
     by_model = grouped(on_loss, lambda each: each.variant.first.recipe.name)
@@ -22,7 +22,7 @@ def add_first_looks(family: Family, first_looks: Mapping[str, str]) -> None:
             for early in early_ones:
                 is_shorter = _without_length(early) == _without_length(late) and _steps(early) < _steps(late)
                 if is_shorter and _is_fair(early) and _is_fair(late):
-                    late.course = course_of(_by_seed(early), _by_seed(late), _steps(early), _steps(late))
+                    late.course = gain_retention(_by_seed(early), _by_seed(late), _steps(early), _steps(late))
 
 
 def _is_fair(comparison: Comparison) -> bool:

@@ -105,7 +105,7 @@ def speedups(
 ) -> list[Speedup]:
     """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs.
 
-    `chosen` and `tuning_runs` are those of `comparisons.compare`. Raises BadInput where no finished pre-training run
+    `chosen` and `tuning_runs` are those of `comparisons.compare_runs`. Raises BadInput where no finished pre-training run
     has the baseline's activation, or nothing to compare with it.
     """
     models, _ = cohorts_by_result([run for run in runs if run.measure == "pretrain"], chosen)

@@ -15,7 +15,7 @@ from actbench.analysis.scaling import slope_over_sizes
 from actbench.analysis.statistics import MAX_SEEDS, Difference, corrected, half_width, t_test
 from actbench.analysis.verdicts import SIGNIFICANT, Policy
 
-Standing = Literal[
+ScaleVerdict = Literal[
     "beats",
     "beats once scaled",
     "leads as written",  # and is shown to lose that lead at GELU's scale
@@ -33,7 +33,7 @@ Standing = Literal[
     "failed runs",
 ]
 Trend = Literal["holds", "fades", "grows", "reverses", "varies", "level"]
-Outlook = Literal[
+OverallVerdict = Literal[
     "gain everywhere",
     "smaller gain remains",  # in every setting, though it fades
     "undecided",
@@ -46,7 +46,7 @@ Outlook = Literal[
 
 NO_PAIR, RUNS_FAILED = "no pair", "runs failed"
 VERDICTS = ("better", "level", "not shown", "worse")
-WINS: tuple[Standing, ...] = ("beats", "beats once scaled")
+WINS: tuple[ScaleVerdict, ...] = ("beats", "beats once scaled")
 PLANNED_HALF_WIDTH = 1 / 3  # of the margin; see `seeds_to_decide`
 HOPELESS = 0.25  # nats behind at the first look; the slowest starter that we know catches up less than a third of it
 TUNING_ERROR = 0.002  # nats: about what is left of the error in the learning rates, at the vertex of their grids
@@ -131,7 +131,7 @@ class Evidence:
         return next((each.caution for each in differences if each.withheld == "no verdict"), "")
 
     @property
-    def standing(self) -> Standing:
+    def standing(self) -> ScaleVerdict:
         """What the differences show together.
 
         Rescaling can weaken a baseline, so to beat it takes two wins: at GELU's scale, and over it as it is written.
@@ -162,7 +162,7 @@ class Evidence:
             return "gain by scale"
         return "weakened baseline" if matched == "better" or to_written == "worse" else "level"
 
-    def _standing_of_lead(self) -> Standing:
+    def _standing_of_lead(self) -> ScaleVerdict:
         """What GELU's scale makes of a function that is better as written. To blame its scale takes a verdict too."""
         if self.matched_effect == "better":
             return "leads with biases" if self.has_extra_biases else "beats"
@@ -256,14 +256,14 @@ def seeds_to_decide(difference: Difference | None) -> int | None:
     return numbers[index] if index < len(numbers) else None
 
 
-class Course(NamedTuple):
+class TrendOverSettings(NamedTuple):
     """What becomes of a difference over settings, and in which of them it changes. No trend if that is undecided."""
 
     trend: Trend | None
     where: Sequence[str] = ()
 
 
-def course(settings: Sequence[Evidence], sizes: Sequence[int] = ()) -> Course:
+def course(settings: Sequence[Evidence], sizes: Sequence[int] = ()) -> TrendOverSettings:
     """What the other settings do to the difference at GELU's scale in the first one. Each needs a verdict.
 
     If the settings are models of these `sizes`, the difference changes exactly if its slope over them is significant.
@@ -272,21 +272,21 @@ def course(settings: Sequence[Evidence], sizes: Sequence[int] = ()) -> Course:
     first = settings[0]
     verdicts = {each.matched_effect for each in settings}
     if verdicts == {"level"}:
-        return Course("level")
+        return TrendOverSettings("level")
     if {"better", "worse"} <= _verdicts_anywhere(settings):
-        return Course("reverses")
+        return TrendOverSettings("reverses")
     changes = _change_over_sizes(settings, sizes) if sizes else _changes(settings)
     sign = {"better": -1, "worse": +1}.get(first.matched_effect, 0)
     smaller = [setting for setting, change in changes.items() if sign * change < 0]
     if smaller:
-        return Course("fades", smaller)
+        return TrendOverSettings("fades", smaller)
     # A claim about every setting needs no correction: to be wrong, it must pass the test where it is untrue.
     if verdicts == {"worse"} or wins_everywhere(settings):
-        return Course("grows", list(changes)) if changes else Course("holds")
-    return Course("varies", list(changes)) if changes else Course(None)
+        return TrendOverSettings("grows", list(changes)) if changes else TrendOverSettings("holds")
+    return TrendOverSettings("varies", list(changes)) if changes else TrendOverSettings(None)
 
 
-def outlook(settings: Sequence[Evidence], trend: Trend | None) -> Outlook:
+def outlook(settings: Sequence[Evidence], trend: Trend | None) -> OverallVerdict:
     """What the settings and their `trend` mean for someone who thinks of using the activation."""
     if wins_everywhere(settings):
         return "smaller gain remains" if trend == "fades" else "gain everywhere"

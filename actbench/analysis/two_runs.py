@@ -49,7 +49,7 @@ class SideBySide(TypedDict):
     validation: list[NumberPair]  # the loss by step
 
 
-def compare(a: Run, b: Run) -> SideBySide:
+def side_by_side(a: Run, b: Run) -> SideBySide:
     """Compares two runs, finished or not. Raises BadInput if both are the same run, or a record is damaged."""
     if a.folder.resolve() == b.folder.resolve():
         raise BadInput(Problem(f"{a.id} is the same run twice"))

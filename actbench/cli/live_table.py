@@ -9,7 +9,7 @@ from rich.live import Live
 from rich.text import Text
 
 from actbench.cli.output import terminal_width
-from actbench.errors import plain
+from actbench.errors import strip_control_chars
 from actbench.messages import NOTICE, only_from
 from actbench.trial.run import TrialProgress
 
@@ -34,4 +34,8 @@ class LiveTable(ExitStack):
         assert self.progress is not None
         minutes, seconds = divmod(int(time.monotonic() - self.began), 60)
         head = f"{self.progress.finished} of {self.progress.total} runs finished after {minutes}:{seconds:02}"
-        return Text(plain(f"{head}; Ctrl-C stops, the same command resumes\n\n{self.tables}{self.progress.failure}"))
+        return Text(
+            strip_control_chars(
+                f"{head}; Ctrl-C stops, the same command resumes\n\n{self.tables}{self.progress.failure}"
+            )
+        )

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TextIO
 
 import typer
 
-from actbench.errors import plain
+from actbench.errors import strip_control_chars
 from actbench.messages import log
 from actbench.report.tables.layout import GAP, aligned, wrapped
 
@@ -145,7 +145,7 @@ class PlainOutput(io.TextIOWrapper):
 
     def write(self, text: str) -> int:
         """Writes the text."""
-        return super().write(plain(text))
+        return super().write(strip_control_chars(text))
 
 
 def _ascii_fallback(error: UnicodeError) -> tuple[str, int]:

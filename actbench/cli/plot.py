@@ -226,14 +226,14 @@ def scaling(
     Example: actbench plot scaling --where 'seed>=0' --baseline swiglu -o scaling.pdf
     """
     from actbench.analysis.baselines import default_baseline
-    from actbench.analysis.comparisons import compare
+    from actbench.analysis.comparisons import compare_runs
     from actbench.analysis.scaling import size_trends
     from actbench.report.scaling import plot_scaling, scaling_table, trend_sentences
 
     if run and where is not None:
         raise BadInput(WHICH)
     compared, keys, tuning_runs = with_tuned_rates(_pretraining_runs(run, runs, where))
-    family = compare(compared, baseline or default_baseline(compared), keys, tuning_runs=tuning_runs)
+    family = compare_runs(compared, baseline or default_baseline(compared), keys, tuning_runs=tuning_runs)
     if baseline and family.all and not any(comparison.is_baseline for comparison in family.all):
         raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline"))
     trends = size_trends(family.all)

@@ -41,10 +41,10 @@ def compare(
 
     Example: actbench runs compare bert-nano-local-gelu-s0 bert-nano-local-raf-s0
     """
-    from actbench.analysis.two_runs import compare as compare_runs
+    from actbench.analysis.two_runs import side_by_side
     from actbench.store import find_run
 
-    facts = compare_runs(find_run(a, runs), find_run(b, runs))
+    facts = side_by_side(find_run(a, runs), find_run(b, runs))
     if as_json:
         print_json(facts)
         return
@@ -114,7 +114,7 @@ def test(
     if problems:
         raise BadInput(problems)
     from actbench.analysis.baselines import default_baseline
-    from actbench.analysis.comparisons import compare as compare_with_baseline
+    from actbench.analysis.comparisons import compare_runs
     from actbench.analysis.verdicts import MARGIN
     from actbench.report.findings import findings
     from actbench.report.short_runs import length_notes
@@ -122,7 +122,7 @@ def test(
     from actbench.report.tables.verdicts import verdict_rows
 
     chosen, tuned_keys, tuning_runs = with_tuned_rates(runs_to_compare(run, runs, where))
-    family = compare_with_baseline(
+    family = compare_runs(
         chosen,
         baseline or default_baseline(chosen),
         settings + tuned_keys,

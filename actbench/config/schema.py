@@ -336,7 +336,7 @@ class Recipe(Section):
         return self.budget.steps
 
     @property
-    def looks_ahead(self) -> bool:
+    def needs_expert_load_pass(self) -> bool:
         """Whether a micro-batch's loss depends on the rest of its step, which costs an extra forward pass."""
         moe = self.model.moe if isinstance(self.model, GptSection) else None
         return bool(moe and moe.load_balance and moe.load_balance_over == "step" and self.batch.accumulate > 1)

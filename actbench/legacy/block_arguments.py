@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from types import SimpleNamespace
 from typing import Any
 
-from actbench.activations.arguments import Surroundings
+from actbench.activations.arguments import BlockContext
 from actbench.activations.custom.blocks.arguments import block_parameters, is_config
 
 WIDTHS = ("d_model", "dim", "embed_dim", "hidden_size", "in_features", "model_dim", "n_embd", "out_features", "width")
 INNER_WIDTHS = ("d_ff", "d_hidden", "d_mlp", "ffn_dim", "hidden", "hidden_dim", "hidden_features", "intermediate_size")
 
 
-def released_arguments(cls: type, options: Mapping[str, Any], width: int, model: Surroundings) -> dict[str, Any]:
+def released_arguments(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, Any]:
     """Like `block_arguments`. Above all, a later argument that has a default keeps it."""
     inner_width = model.inner_width or 4 * width
     sizes: dict[str, Any] = dict.fromkeys(WIDTHS, width) | dict.fromkeys(INNER_WIDTHS, inner_width)

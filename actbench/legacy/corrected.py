@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from actbench.activations import get
-from actbench.activations.arguments import AS_RELEASED, RESIZE, is_plain
+from actbench.activations.arguments import AS_RELEASED, RESIZE, is_wrapped_module
 from actbench.activations.custom.blocks.blueprint import observing
 from actbench.activations.custom.blocks.matrices import Matrix
 from actbench.activations.custom.sources import CORRECTED, RESIZED, TAG
@@ -40,7 +40,7 @@ def correction_tags(model: BertSection | GptSection, spec: ActivationSpec) -> li
 def is_corrected(model: BertSection | GptSection, spec: ActivationSpec) -> bool:
     """Whether this activation of the model has another result than in actbench 0.2."""
     cls: Any = get(spec.name)
-    if AS_RELEASED in spec.options or not is_plain(cls):
+    if AS_RELEASED in spec.options or not is_wrapped_module(cls):
         return False
     if spec.is_block:
         return _is_corrected_block(model, spec, cls)

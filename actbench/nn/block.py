@@ -10,7 +10,7 @@ from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
 from actbench.activations import Activation
-from actbench.activations.arguments import Surroundings
+from actbench.activations.arguments import BlockContext
 from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
@@ -102,7 +102,7 @@ def make_feed_forward(
             raise BadInput(Problem("a whole block cannot be an expert", key="model.moe", hint="leave it out"))
         return MixtureOfExperts(config.d_model, width, spec, config.moe)
     if spec.is_block:
-        return CustomBlock(config.d_model, spec, Surroundings(width, config.n_layers, bias=not _is_llama(config)))
+        return CustomBlock(config.d_model, spec, BlockContext(width, config.n_layers, bias=not _is_llama(config)))
     return FeedForward(config.d_model, width, spec, bias=not _is_llama(config))
 
 

@@ -6,14 +6,14 @@ import torch
 from torch import Tensor, nn
 
 from actbench.activations import Activation, get
-from actbench.activations.arguments import AS_RELEASED, Surroundings
+from actbench.activations.arguments import AS_RELEASED, BlockContext
 from actbench.activations.custom.blocks.behaviour import (
     WithoutDropout,
     switch_off_modules,
     unwanted_dropout,
     unwanted_dropout_calls,
 )
-from actbench.activations.custom.blocks.blueprint import Blueprint
+from actbench.activations.custom.blocks.blueprint import BlockFactory
 from actbench.activations.custom.blocks.matrices import Matrix, drawn_biases, drawn_parameters, find_matrices
 from actbench.activations.custom.loading import error_text
 from actbench.activations.validation import validate_options
@@ -30,12 +30,12 @@ class CustomBlock(nn.Module):
     switched_off: tuple[float, ...] = ()  # rates of dropout
     skipped_calls: tuple[float, ...] = ()  # those of them that belong to no module
 
-    def __init__(self, d_model: int, spec: ActivationSpec, model: Surroundings):
+    def __init__(self, d_model: int, spec: ActivationSpec, model: BlockContext):
         super().__init__()
         self.width = model.inner_width  # which the module is offered, and may ignore
         try:
             cls = get(spec.name)
-            self.blueprint = Blueprint(cls, validate_options(cls, spec.options), d_model, model)
+            self.blueprint = BlockFactory(cls, validate_options(cls, spec.options), d_model, model)
             block = self.blueprint.build()
             if AS_RELEASED not in spec.options:
                 self.switched_off = unwanted_dropout(self.blueprint)

@@ -19,7 +19,7 @@ from actbench.activations.arguments import AS_RELEASED, LAYER_INDICES, RESIZE
 from actbench.activations.constructor import is_gated
 from actbench.activations.cost import flops_per_element
 from actbench.activations.custom.blocks.sizing import size_settings
-from actbench.activations.custom.faults import tables_of
+from actbench.activations.custom.faults import matrix_parameters
 from actbench.activations.options import create_with
 from actbench.config.model import ActivationOverride
 from actbench.config.placement import POOLER, Spec, placement, with_layer_specs
@@ -221,7 +221,7 @@ def matrices(model: nn.Module, config: BertSection | GptSection) -> dict[str, in
         if isinstance(module, ExpertLinear):
             counts[name] = _experts_per_token(config) * module.weight[0].numel()
         elif isinstance(module, CustomBlock):
-            counts[name] = sum(table.numel() for table in tables_of(module).values())
+            counts[name] = sum(table.numel() for table in matrix_parameters(module).values())
         elif isinstance(module, nn.Linear) and {"activation", "block"}.isdisjoint(name.split(".")):
             counts[name] = module.weight.numel()
     return counts

@@ -4,12 +4,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from actbench.analysis.claims import Claim, evidence
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Family
+from actbench.analysis.comparisons import ComparisonSet
 from actbench.analysis.quantities import BETTER
 from actbench.report.quantities import measured
 
 
-def claims_on_added(added: Collection[str], stated: Sequence[Claim], family: Family) -> Iterator[Claim]:
+def claims_on_added(added: Collection[str], stated: Sequence[Claim], family: ComparisonSet) -> Iterator[Claim]:
     """Asks of each added function what the study's first claim on each model asks of its own, or else for its loss."""
     questions = [claim for claim in stated if claim.about == "result" and claim.quantity in BETTER]
     if not questions:
@@ -29,7 +29,7 @@ def claims_on_added(added: Collection[str], stated: Sequence[Claim], family: Fam
                 yield claim.model_copy(update={"text": text})
 
 
-def namesake_notes(family: Family, files: Mapping[str, str]) -> list[str]:
+def namesake_notes(family: ComparisonSet, files: Mapping[str, str]) -> list[str]:
     """Says which file each label stands for, where two files have a function of one name."""
     namesakes = [variant for cohort in family.cohorts for variant in cohort.variants if variant.has_namesake]
     known = [variant for variant in namesakes if variant.first.activation in files]

@@ -18,7 +18,7 @@ from actbench.analysis.claims import (
     preregistered_at,
     worst_verdict,
 )
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.layer_shapes import LayerEffect
 from actbench.analysis.statistics import Difference
 from actbench.analysis.suites import Suite
@@ -115,7 +115,7 @@ class ClaimText:
 
 def claim_text(
     claim: Claim,
-    family: Family,
+    family: ComparisonSet,
     statements: Sequence[Statement] = (),
     not_begun: int = 0,
     means: Sequence[PlannedMean] = (),
@@ -180,7 +180,7 @@ def claim_row(claim: Claim, findings: Sequence[ClaimFinding], trainings: Sequenc
     return ClaimRow(claim.text, claim.paper, _amount_over_models(findings, claim), verdict, parameters, steps)
 
 
-def _tested(claim: Claim, claimed: Sequence[Comparison], family: Family) -> str:
+def _tested(claim: Claim, claimed: Sequence[Comparison], family: ComparisonSet) -> str:
     """The claim in exact terms."""
     models = "every model" if claim.model is None else claim.model
     if claim.about == "shapes":

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pydantic import TypeAdapter
 
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.estimates import Interval
 from actbench.report.numbers import fixed, millions
 from actbench.report.spelling import spelled
@@ -43,7 +43,7 @@ class Published(NamedTuple):
     difference: float
 
 
-class Evidence(NamedTuple):
+class ClaimEvidence(NamedTuple):
     """A claim on the loss in one family of models. Our `models` are listed from the smallest."""
 
     title: str
@@ -63,12 +63,12 @@ class Evidence(NamedTuple):
 
 
 @cache
-def our_evidence() -> list[Evidence]:
+def our_evidence() -> list[ClaimEvidence]:
     """The three claims of the README's figure."""
-    return TypeAdapter(list[Evidence]).validate_json(files("actbench.report").joinpath(FILE).read_bytes())
+    return TypeAdapter(list[ClaimEvidence]).validate_json(files("actbench.report").joinpath(FILE).read_bytes())
 
 
-def evidence_table(family: Family) -> Table:
+def evidence_table(family: ComparisonSet) -> Table:
     """A row for each of the study's comparisons, beside our runs of its model. A note has our largest model's."""
     rows, largest = [], []
     for evidence in our_evidence():

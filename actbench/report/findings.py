@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Sequence
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.suites import Suite, with_controls
 from actbench.config.corpus import Corpus
 from actbench.config.placement import short_name
@@ -19,7 +19,7 @@ ONE_CHECKPOINT = (
 )
 
 
-def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, list[str]]:
+def findings(family: ComparisonSet, shown: Collection[Comparison] = ()) -> dict[str, list[str]]:
     """Returns each model's findings: a sentence for each comparison.
 
     A comparison that is `shown` in another way gets no sentence.
@@ -47,7 +47,7 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
     return by_model
 
 
-def _controlled_models(family: Family) -> set[str]:
+def _controlled_models(family: ComparisonSet) -> set[str]:
     """The controls, and the models that they are compared with."""
     models = {comparison.control.model for comparison in family.all if comparison.control}
     for suite, controls in with_controls(family.suites, family.baseline).items():

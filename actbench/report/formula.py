@@ -14,7 +14,7 @@ from actbench.analysis.formula.learned import Learned, disagreement, learned_fun
 from actbench.analysis.formula.simple import fit_families
 from actbench.analysis.grids import GRID_SEED
 from actbench.config.placement import LAYER, short_name
-from actbench.errors import BadInput, Problem, plain
+from actbench.errors import BadInput, Problem, strip_control_chars
 from actbench.report.figures.activations import panel_title
 from actbench.report.figures.colours import MUTED, PALETTE
 from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
@@ -117,7 +117,7 @@ class Formulas:
         words = ["actbench", "try", *functions, "--against", "relu2", "--set", f"seed={first_seed}"]
         if self.bodies and len(self.bodies) != TRY_LAYERS:
             words += ["--set", f"model.n_layers={len(self.bodies)}"]
-        return plain(shlex.join(words))
+        return strip_control_chars(shlex.join(words))
 
     def facts(self, path: Path) -> dict[str, object]:
         """JSON data."""

@@ -7,7 +7,7 @@ from pathlib import PurePath
 from typing import NamedTuple
 
 from actbench.analysis.cohorts import Cohort, Variant, grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.labels import activation_label
 from actbench.analysis.tuning import COEFFICIENT_RATE, RATE, is_extrapolated
 from actbench.config.placement import short_name
@@ -64,7 +64,7 @@ class Methods(NamedTuple):
         return text.strip() + "\n"
 
 
-def methods(family: Family, grids: Sequence[Sequence[Run]], keys: Sequence[str] = ()) -> Methods | None:
+def methods(family: ComparisonSet, grids: Sequence[Sequence[Run]], keys: Sequence[str] = ()) -> Methods | None:
     """None if nothing was pre-trained here. `grids` are the tuning runs of each grid, and `keys` what they vary."""
     compared = [each.cohort for each in family.pretraining if each.finding and not each.is_first_look]
     models = list(dict.fromkeys(compared or [each.cohort for each in family.pretraining]))
@@ -84,7 +84,7 @@ def methods(family: Family, grids: Sequence[Sequence[Run]], keys: Sequence[str] 
     return Methods([*_activations(family, models), *(f" {sentence}" for sentence in sentences)])
 
 
-def _activations(family: Family, models: Sequence[Cohort]) -> Iterator[Piece]:
+def _activations(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[Piece]:
     variants = [variant for model in models for variant in model.variants]
     labels = dict.fromkeys(spelled(variant.label) for variant in variants)
     baselines = dict.fromkeys(spelled(each.variant.label) for each in family.pretraining if each.is_baseline)
@@ -237,7 +237,7 @@ def _by_activation(variants: Sequence[Variant]) -> str:
     return join(f"{each.first.recipe.optimizer.lr:g} ({spelled(each.label)})" for each in variants)
 
 
-def _pairing(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
+def _pairing(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
     seeds = value_range([len(variant.runs) for model in models for variant in model.variants])
     yield (
         f"Each activation is trained with {seeds} {'seed' if seeds == '1' else 'seeds'}. Runs with the same seed form "
@@ -249,7 +249,7 @@ def _pairing(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
         yield f"We do not test an activation with a failed run; {plural(len(failed), 'run')} failed, with {labels}."
 
 
-def _downstream(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
+def _downstream(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
     hashes = {model.model_hash for model in models}
     suites = [suite for suite in family.suites if suite.model_hash in hashes and suite.quantity == "score"]
     descriptions: dict[str, list[str]] = {}
@@ -268,7 +268,7 @@ def _downstream(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
         yield "Scores are averaged within each pre-training seed before they are tested."
 
 
-def _test(family: Family, models: Sequence[Cohort]) -> Iterator[str]:
+def _test(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
     tested = [each for each in family.with_derived if each.finding]
     if not tested:
         return

@@ -13,7 +13,7 @@ SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maxi
 MORE_DIGITS = 3  # than usual, at most, for a whole column
 
 
-class Scale(NamedTuple):
+class NumberFormat(NamedTuple):
     """How one kind of result is shown."""
 
     unit: str
@@ -24,10 +24,10 @@ class Scale(NamedTuple):
         return f"{amount} {self.unit}".rstrip()
 
 
-LOSS, SCORE = Scale("nats", 4, -1), Scale("points", 2, +1)
+LOSS, SCORE = NumberFormat("nats", 4, -1), NumberFormat("points", 2, +1)
 
 
-def scale_of(task: str | None) -> Scale:
+def scale_of(task: str | None) -> NumberFormat:
     """A task has scores; without one, results are losses."""
     return LOSS if task is None else SCORE
 

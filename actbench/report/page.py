@@ -17,13 +17,13 @@ from actbench.analysis.approximation import StoredFits
 from actbench.analysis.baselines import Baseline
 from actbench.analysis.claims import Claim, PlannedMean, Statement, preregistered_at
 from actbench.analysis.cohorts import ANALYSIS, seed_key, size_with_gelu
-from actbench.analysis.comparisons import Comparison, Family, PlannedComparison, compare
+from actbench.analysis.comparisons import Comparison, ComparisonSet, PlannedComparison, compare_runs
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.first_looks import add_first_looks
 from actbench.analysis.labels import label
 from actbench.analysis.scaling import size_trends
 from actbench.analysis.verdicts import MARGIN
-from actbench.errors import BadInput, plain
+from actbench.errors import BadInput, strip_control_chars
 from actbench.report.added import claims_on_added, namesake_notes
 from actbench.report.caveats import caveats
 from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_changes
@@ -135,7 +135,9 @@ def write_report(
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
     tuning_runs = list(chain(*tried))
-    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls, tuning_runs)
+    family = compare_runs(
+        runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls, tuning_runs
+    )
     add_first_looks(family, text.first_looks)
     worth = worths(family, shorter or {})
     contents = Contents(folder, family, chosen)
@@ -223,7 +225,7 @@ def _paragraphs(text: str) -> list[str]:
     return [" ".join(paragraph.split()) for paragraph in paragraphs if paragraph.strip()]
 
 
-def _not_started(n_runs: int, family: Family) -> list[str]:
+def _not_started(n_runs: int, family: ComparisonSet) -> list[str]:
     """The caveat on runs that have not started, if there are any."""
     if not n_runs:
         return []
@@ -293,7 +295,7 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
         scripts=scripts,
         policy=" ".join(f"'sha256-{digest}'" for digest in digests),
     )
-    return plain(page) + "\n"
+    return strip_control_chars(page) + "\n"
 
 
 def _markdown(report: Report) -> str:

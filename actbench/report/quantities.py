@@ -8,7 +8,7 @@ from actbench.analysis.controls import ControlTest
 from actbench.analysis.quantities import BETTER, Quantity
 from actbench.analysis.suites import TEXTS, TITLES, ZERO_SHOT
 from actbench.analysis.verdicts import ENOUGH_PAIRS
-from actbench.report.numbers import LOSS, SCORE, Scale, difference_cell, plural
+from actbench.report.numbers import LOSS, SCORE, NumberFormat, difference_cell, plural
 
 
 class Wording(NamedTuple):
@@ -16,11 +16,11 @@ class Wording(NamedTuple):
 
     noun: str
     title: str
-    scale: Scale
+    scale: NumberFormat
     definition: str = ""
 
 
-RANK = Scale("", 3, 0)
+RANK = NumberFormat("", 3, 0)
 OF_RANK = "The effective rank (Roy & Vetterli 2007) is averaged over the layers, and is not corrected for shape."
 WORDINGS: dict[Quantity, Wording] = {
     "loss": Wording("loss", "loss in nats; lower is better", LOSS),
@@ -28,7 +28,7 @@ WORDINGS: dict[Quantity, Wording] = {
     "bits_per_byte": Wording(
         "loss in bits per byte",
         "bits per byte; lower is better",
-        Scale("bpb", 4, -1),
+        NumberFormat("bpb", 4, -1),
         "Bits per byte are a loss on the right answer alone. They do not say whether the model would choose it.",
     ),
     "rank_up": Wording("rank of the up matrices", "effective rank of the up matrices", RANK, OF_RANK),
@@ -36,19 +36,19 @@ WORDINGS: dict[Quantity, Wording] = {
     "similarity": Wording(
         "similarity of layers",
         "similarity of layers",
-        Scale("", 4, 0),
+        NumberFormat("", 4, 0),
         "The cosine between a token's hidden states after two layers is averaged over tokens and all pairs of layers.",
     ),
     "units_needed": Wording(
         "share of units needed",
         "units needed, in percent",
-        Scale("points", 2, 0),
+        NumberFormat("points", 2, 0),
         "With this share of each token's hidden units, perplexity rises by 1 %. Gated blocks have fewer units in all.",
     ),
     "largest_input": Wording(
         "largest input of a down projection",
         "largest input of a down projection",
-        Scale("", 2, 0),
+        NumberFormat("", 2, 0),
         "The largest input is the largest magnitude in any layer. It grows with the amount of text that is read.",
     ),
 }

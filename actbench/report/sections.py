@@ -9,7 +9,7 @@ from typing import NamedTuple
 from actbench.analysis.aggregates import over_tasks
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.cohorts import ANALYSIS, Cohort, cohorts, grouped, named_variants
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.exchange import Worth
 from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
@@ -84,7 +84,7 @@ class Section(NamedTuple):
 class Contents:
     """Makes the tables of a report, and draws its figures into `folder`. `chosen` are the keys of grid searches."""
 
-    def __init__(self, folder: Path, family: Family, chosen: Sequence[str]):
+    def __init__(self, folder: Path, family: ComparisonSet, chosen: Sequence[str]):
         self.folder, self.family, self.chosen = folder, family, chosen
         variants = [variant for cohort in family.cohorts for variant in cohort.variants]
         self.colour_of = variant_colours((variant.label, variant) for variant in variants)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from actbench.analysis.claims import Claim, Statement, preregistered_at
-from actbench.analysis.comparisons import Family, compare
+from actbench.analysis.comparisons import ComparisonSet, compare_runs
 from actbench.config.placement import activation_in_label, short_name
 from actbench.report.claims import claim_text
 from actbench.report.numbers import join
@@ -65,7 +65,7 @@ def _sides(claim: Claim, baseline: str) -> set[str]:
     return {short_name(activation_in_label(label)) for label in labels}
 
 
-def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]) -> Family:
+def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]) -> ComparisonSet:
     study = graph.study
     text = StudyText(study.title, study.about, study.all_claims, study.comparisons, tuple(statements))
     control_models = {study.controls.get(node.model) for node in nodes}
@@ -75,4 +75,6 @@ def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]
     runs = graph.compared(node.run for node in (*nodes, *of_controls))
     tuning_runs = [run for grid in graph.grids for run in grid]
     stated, controls = study.comparisons, study.controls
-    return compare(runs, study.all_baselines, study.chosen, stated, study.margin, text.claim_of, controls, tuning_runs)
+    return compare_runs(
+        runs, study.all_baselines, study.chosen, stated, study.margin, text.claim_of, controls, tuning_runs
+    )

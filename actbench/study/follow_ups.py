@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple, Self
 
 from pydantic import Discriminator, Field, Tag, model_validator
 
@@ -124,7 +124,7 @@ class FinetuneFollowUp(BaseFollowUp):
             raise ValueError("probes are built in: data is for glue")
         return self
 
-    def for_several_pairs(self) -> FinetuneFollowUp:
+    def for_several_pairs(self) -> Self:
         """Gives each pair its own subset of the training examples, unless the user has set `draws`.
 
         If all pairs shared their subsets, the confidence interval would leave out the variance between subsets.

@@ -211,7 +211,7 @@ class Loop(ABC):
         first = self._first_pass
         # In a mixture of experts, the loss of each part of a batch may depend on the experts' load in all its parts.
         splits_experts_batch = self.module.pieces > 1 and getattr(self.recipe.model, "moe", None)
-        if self.recipe.looks_ahead or splits_experts_batch:
+        if self.recipe.needs_expert_load_pass or splits_experts_batch:
             with self.fabric.autocast():
                 self.module.measure_expert_loads(batches, first)
         for number, batch in enumerate(batches, start=first):

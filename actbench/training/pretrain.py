@@ -131,7 +131,7 @@ class Pretraining(Loop):
     def __init__(self, planned: Plan, writer: RunWriter, fabric: Fabric, world: World):
         recipe = planned.recipe
         self.planned = planned
-        planned.stream.take_part(world.rank, world.size)
+        planned.stream.shard(world.rank, world.size)
         model = initial_model(recipe, planned.vocab_size)
         self.initial_coefficients = coefficients(model)
         self.block_lines = describe_blocks(recipe.model)

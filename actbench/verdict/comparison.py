@@ -19,7 +19,7 @@ HIGHER = {"acc", "accuracy", "f1", "score", "core", "hellaswag", "bleu", "auc", 
 
 
 @dataclass(frozen=True)
-class Comparison:
+class LogComparison:
     """A finding with the runs that its test has used. A side has none if all of its runs have failed."""
 
     model: str
@@ -58,7 +58,7 @@ def seed_of(run: LoggedRun) -> str:
     return run.seed or run.source
 
 
-def compare_logged(runs: Sequence[LoggedRun], baseline: str, metric: Metric, margin: float) -> list[Comparison]:
+def compare_logged(runs: Sequence[LoggedRun], baseline: str, metric: Metric, margin: float) -> list[LogComparison]:
     """Compares the variants of each model with its baseline. A run that no test can use gets a fault."""
     observed = [run for run in runs if run.failure or not run.fault]
     sides = grouped(observed, lambda run: (run.model, run.variant))
@@ -71,7 +71,7 @@ def compare_logged(runs: Sequence[LoggedRun], baseline: str, metric: Metric, mar
     for finding in compare([_observation(run, metric) for run in observed], questions, policy):
         model, variant = str(finding.question.setup), finding.question.variant
         used = (_used(sides[model, name], finding) for name in (variant, baseline))
-        comparisons.append(Comparison(model, finding, *used))
+        comparisons.append(LogComparison(model, finding, *used))
     _name_unused(counted(runs), [each for each in comparisons if each.has_results], baseline)
     return comparisons
 
@@ -93,7 +93,7 @@ def _used(runs: Sequence[LoggedRun], finding: Finding) -> list[LoggedRun]:
     return [run for run in counted(runs) if not finding.by_seed or run.seed in finding.by_seed]
 
 
-def _name_unused(runs: Sequence[LoggedRun], comparisons: Sequence[Comparison], baseline: str) -> None:
+def _name_unused(runs: Sequence[LoggedRun], comparisons: Sequence[LogComparison], baseline: str) -> None:
     used = {run.source for each in comparisons for run in each.runs + each.baseline_runs}
     models = {each.model for each in comparisons}
     for run in runs:

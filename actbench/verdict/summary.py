@@ -14,7 +14,7 @@ from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
 from actbench.report.sentences import VERDICT, sentence, verdict_facts
 from actbench.report.tables.table import Table, number, text
-from actbench.verdict.comparison import FEWEST_SEEDS, Comparison, compare_logged, metric_named, seed_of
+from actbench.verdict.comparison import FEWEST_SEEDS, LogComparison, compare_logged, metric_named, seed_of
 from actbench.verdict.logs import read_folders
 from actbench.verdict.names import DEFAULT_METRICS, TRAINING_LOSSES, canonical
 from actbench.verdict.runs import LoggedRun, show_label
@@ -32,7 +32,7 @@ class Summary:
     metric: Metric
     baseline: str
     runs: list[LoggedRun]
-    comparisons: list[Comparison]
+    comparisons: list[LogComparison]
     side_files: list[LoggedRun]
 
     def facts(self) -> dict[str, object]:
@@ -72,7 +72,7 @@ class Summary:
         plot_dots(dots, f"difference in {self.metric.name}, with 95 % interval; {self.metric.better} is better", path)
 
     @property
-    def _with_results(self) -> list[Comparison]:
+    def _with_results(self) -> list[LogComparison]:
         return [each for each in self.comparisons if each.has_results]
 
     def _rows(self) -> list[dict[str, Any]]:

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.exchange import Worth, in_tokens, worth_of
 from actbench.analysis.statistics import Difference, Spread, corrected, effect_size, ratio_interval, spread, t_test
-from actbench.analysis.trials import Course, Evidence, Failures, course, outlook, seeds_to_decide
+from actbench.analysis.trials import Evidence, Failures, TrendOverSettings, course, outlook, seeds_to_decide
 from support import fake_runs
 
 # Two-sided critical values of t with 5 degrees of freedom, at 5 % divided by 1, 2 and 3.
@@ -113,7 +113,7 @@ def test_only_the_end_that_lies_beyond_the_budgets_is_dropped():
 
 def test_the_worth_of_runs_needs_a_shorter_run_of_the_same_setup_for_every_pair(tmp_path):
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 7, "relu": pairs(4.9, 0.01)})
-    gelu, relu = compare(runs, "gelu").pretraining
+    gelu, relu = compare_runs(runs, "gelu").pretraining
     shorter = {run.id: fake_runs.pretrain(tmp_path, seed=run.seed, steps=50, loss=5.2) for run in runs[:6]}
 
     def worth():
@@ -178,17 +178,21 @@ def test_scale_is_blamed_for_a_loss_only_if_the_intervals_are_apart():
 @pytest.mark.parametrize(
     ("means", "expected", "meaning"),
     [
-        ((-30, -30, -24), Course("holds"), "gain everywhere"),  # 6 / 2 is below T_2
-        ((-30, -30, -23), Course("holds"), "gain everywhere"),  # significant, but not clear of the error of tuning
-        ((-30, -30, -22), Course("fades", ["2"]), "smaller gain remains"),
-        ((-30, -40, -30), Course("grows", ["1"]), "gain everywhere"),
-        ((-30, 0, -30), Course("fades", ["1"]), "gain fades away"),
-        ((0, 0, -30), Course("varies", ["2"]), "gain somewhere"),
-        ((-30, 0, 30), Course("reverses"), "gain somewhere"),
-        ((30, 30, 20), Course("fades", ["2"]), "no gain"),
-        ((30, 30, 30), Course("holds"), "no gain"),
-        ((0, 7, -7), Course("level"), "no gain"),
-        ((-9, -6, -6), Course(None), "gain somewhere"),
+        ((-30, -30, -24), TrendOverSettings("holds"), "gain everywhere"),  # 6 / 2 is below T_2
+        (
+            (-30, -30, -23),
+            TrendOverSettings("holds"),
+            "gain everywhere",
+        ),  # significant, but not clear of the error of tuning
+        ((-30, -30, -22), TrendOverSettings("fades", ["2"]), "smaller gain remains"),
+        ((-30, -40, -30), TrendOverSettings("grows", ["1"]), "gain everywhere"),
+        ((-30, 0, -30), TrendOverSettings("fades", ["1"]), "gain fades away"),
+        ((0, 0, -30), TrendOverSettings("varies", ["2"]), "gain somewhere"),
+        ((-30, 0, 30), TrendOverSettings("reverses"), "gain somewhere"),
+        ((30, 30, 20), TrendOverSettings("fades", ["2"]), "no gain"),
+        ((30, 30, 30), TrendOverSettings("holds"), "no gain"),
+        ((0, 7, -7), TrendOverSettings("level"), "no gain"),
+        ((-9, -6, -6), TrendOverSettings(None), "gain somewhere"),
     ],
 )
 def test_the_course_over_settings(means, expected, meaning):

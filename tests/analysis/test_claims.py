@@ -9,7 +9,7 @@ import pytest
 from scipy import stats
 
 from actbench.analysis.claims import Claim, Statement
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.report.claims import claim_text, late_changes, preregistration
 from actbench.study import Graph, Study, report_study, run_study
 from actbench.study.node import Node
@@ -29,7 +29,7 @@ def runs(tmp_path_factory):
 
 
 def judged(runs, **claim):
-    return claim_text(Claim(**{**RAF, **claim}), compare(runs, "gelu"))
+    return claim_text(Claim(**{**RAF, **claim}), compare_runs(runs, "gelu"))
 
 
 def test_a_claim_is_judged_by_its_margin_and_direction(runs):

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from actbench.analysis.comparisons import compare
-from actbench.analysis.courses import course_of
+from actbench.analysis.comparisons import compare_runs
+from actbench.analysis.courses import gain_retention
 from actbench.analysis.first_looks import add_first_looks
 from actbench.report.short_runs import length_notes
 from support import fake_runs
@@ -17,7 +17,7 @@ def test_the_interval_ends_where_a_t_test_rejects_the_ratio():
     random = np.random.default_rng(0)
     early = random.normal(-0.03, 0.008, 6)
     late = 0.3 * early + random.normal(0, 0.004, 6)
-    low, high = course_of(dict(enumerate(early)), dict(enumerate(late)), 600, 4200).interval
+    low, high = gain_retention(dict(enumerate(early)), dict(enumerate(late)), 600, 4200).interval
     assert low < late.mean() / early.mean() < high
     for ratio in (low, high):
         assert stats.ttest_1samp(late - ratio * early, 0).pvalue == pytest.approx(0.05)
@@ -28,7 +28,7 @@ def notes_on(root, early, late, seeds=6, early_steps=5, early_layers=1):
     for name, steps, layers, gain in (("short", early_steps, early_layers, early), ("long", 10, 1, late)):
         losses = {"gelu": [5.0] * seeds, "raf": [5 + gain + noise / 10 for noise in fake_runs.NOISE[:seeds]]}
         runs += fake_runs.over_seeds(root, losses, name=name, layers=layers, steps=steps)
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     add_first_looks(family, {"long": "short"})
     return " ".join(length_notes(family.all))
 

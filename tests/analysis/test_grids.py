@@ -5,7 +5,7 @@ import json
 import pytest
 
 from actbench.analysis.cohorts import cohorts
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.grids import choose
 from actbench.report.caveats import caveats
 from actbench.report.provenance import runs_table
@@ -36,7 +36,7 @@ def test_the_mean_selection_score_decides_for_each_model_and_the_test_set_has_no
         for finetune_seed, luck in enumerate((0.1, -0.2)):
             runs.append(tune("raf", 0.6, 0.70, seed, finetune_seed, lr=better))
             runs.append(tune("raf", 0.6 + luck, 0.95, seed, finetune_seed, lr=worse))
-    (comparison,) = compare(runs, "raf", AXES).finetuning
+    (comparison,) = compare_runs(runs, "raf", AXES).finetuning
     assert list(comparison.variant.runs.values()) == runs[::2] and comparison.value.mean == pytest.approx(70)
 
 
@@ -55,7 +55,7 @@ def test_nothing_is_chosen_on_the_set_that_is_reported_on(tune):
 def test_only_transfers_of_the_chosen_point_count(tune, tmp_path):
     chosen, other = tune("gelu", 0.8, lr=1e-4), tune("gelu", 0.6, lr=1e-3)
     tests = [fake_runs.transfer(tmp_path, chosen, 0.7), fake_runs.transfer(tmp_path, other, 0.9)]
-    assert [c.value.mean for c in compare([chosen, other, *tests], "gelu", AXES).transfer] == pytest.approx([70])
+    assert [c.value.mean for c in compare_runs([chosen, other, *tests], "gelu", AXES).transfer] == pytest.approx([70])
     assert [cohort.name for cohort in cohorts(tests, AXES)] == ["bert-nano (lr 0.0001)", "bert-nano (lr 0.001)"]
 
 
@@ -75,9 +75,9 @@ def test_without_a_grid_runs_that_differ_in_a_rate_stand_side_by_side(tune):
 
 def test_the_report_names_the_points_and_the_chosen_one(tune, tmp_path):
     runs = [tune("gelu", 0.6, lr=1e-3), tune("raf", 0.7, lr=1e-4, activation_lr=1e-3)]
-    assert "as given for each activation" in finetuning_table(compare(runs, "gelu", AXES)).notes[0]
+    assert "as given for each activation" in finetuning_table(compare_runs(runs, "gelu", AXES)).notes[0]
     runs += [tune("gelu", 0.5, lr=1e-4), *(tune("raf", 0.6, lr=lr, activation_lr=1e-2) for lr in (1e-4, 1e-3))]
-    family = compare(runs, "gelu", AXES)
+    family = compare_runs(runs, "gelu", AXES)
     gelu, raf = grid_table(family).rows
     assert gelu.cells[2:] == ("gelu", "2", "lr=0.001 (1)", "60.00")
     assert raf.cells[2:] == ("raf", "3", "lr=0.0001 activation_lr=0.001 (1)", "70.00")

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from actbench.analysis.claims import Claim, judge
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.layer_shapes import layer_effect
 from support import fake_runs
 
@@ -42,7 +42,7 @@ def test_frozen_or_flat_functions_do_not_differ(curve):
 
 def test_a_claim_about_shapes_needs_six_seeds_of_a_function_that_learns(tmp_path):
     def verdict(activation, some):
-        return judge(Claim(text="They differ.", activation=activation, about="shapes"), compare(some, "gelu"))[0]
+        return judge(Claim(text="They differ.", activation=activation, about="shapes"), compare_runs(some, "gelu"))[0]
 
     runs = fake_runs.pairs(tmp_path, layers=2, steps=5)
     assert verdict("raf", runs) == "not supported"

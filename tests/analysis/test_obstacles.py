@@ -3,9 +3,8 @@
 import pytest
 
 from actbench.analysis.claims import Claim, judge
-from actbench.analysis.comparisons import compare
-from actbench.analysis.findings import Question
-from actbench.analysis.findings import compare as compare_observations
+from actbench.analysis.comparisons import compare_runs
+from actbench.analysis.findings import Question, compare
 from actbench.analysis.observations import LOSS, Budget, Observation
 from actbench.analysis.speedups import speedups
 from actbench.analysis.verdicts import Policy
@@ -22,7 +21,7 @@ def verdict_on(mine, base):
     for seed, noise in enumerate(NOISE):
         observations.append(Observation(setup=None, variant="mine", seed=seed, metric=LOSS, value=2.9 + noise, **mine))
         observations.append(Observation(setup=None, variant="base", seed=seed, metric=LOSS, value=3.0, **base))
-    (finding,) = compare_observations(observations, [Question("mine", "base")], Policy())
+    (finding,) = compare(observations, [Question("mine", "base")], Policy())
     assert finding.difference.loss_verdict == finding.verdict and bool(finding.reason) != finding.has_verdict
     return finding.verdict
 
@@ -62,7 +61,7 @@ def runs(tmp_path):
 
 def verdicts(runs, **options):
     """On the loss, the two tasks and their mean."""
-    family = compare(runs, "gelu", **options)
+    family = compare_runs(runs, "gelu", **options)
     return [each.finding.verdict for each in family.all + family.means if each.finding]
 
 
@@ -72,7 +71,7 @@ def test_a_failed_pretraining_of_either_side_leaves_only_survivors_downstream_to
     assert verdicts([*runs, seventh]) == ["better"] * 4, "an interrupted run has not failed"
     runs.append(fake_runs.failed_copy(seventh))
     assert verdicts(runs) == ["runs failed"] * 4
-    assert judge(Claim(text="RAF is better.", activation="raf"), compare(runs, "gelu"))[0] == "cannot be judged"
+    assert judge(Claim(text="RAF is better.", activation="raf"), compare_runs(runs, "gelu"))[0] == "cannot be judged"
     assert {(each.ratio, each.at_least, each.at_most) for each in speedups(runs, "gelu")} == {(None, None, None)}
 
 
@@ -90,7 +89,7 @@ def test_a_text_that_was_trained_on_gets_no_verdict(tmp_path, share, has_verdict
     parents = fake_runs.pairs(tmp_path, layers=1, steps=20)
     on_text = [fake_runs.perplexity(tmp_path, parent) for parent in parents]
     on_text[0].summary["trained_share"] = share
-    (finding,) = (each.finding for each in compare(parents + on_text, "gelu").evaluation if each.finding)
+    (finding,) = (each.finding for each in compare_runs(parents + on_text, "gelu").evaluation if each.finding)
     assert (finding.verdict == "better") == has_verdict
 
 
@@ -100,7 +99,7 @@ def test_a_control_with_a_constant_prediction_gets_no_verdict(runs, tmp_path):
         runs += [parent, *(fake_runs.finetune(tmp_path, parent, task, score=0.5 + noise) for task in ("cola", "rte"))]
 
     def by_row():
-        (table,) = suite_tables(compare(runs, "gelu"))
+        (table,) = suite_tables(compare_runs(runs, "gelu"))
         return {row.values["activation"]: row.values.get("verdict") for row in table.rows[1:]}
 
     assert by_row() == {"raf": "better", "brief": "worse"}
@@ -112,7 +111,7 @@ def test_identical_pairs_are_equivalent_and_leave_a_claim_inconclusive(tmp_path)
     losses = [5 + noise for noise in NOISE]
     runs = fake_runs.over_seeds(tmp_path, {"gelu": losses, "relu": losses}, **SMALL)
     assert verdicts(runs) == ["level"]
-    assert judge(Claim(text="ReLU is better.", activation="relu"), compare(runs, "gelu"))[0] == "not supported"
+    assert judge(Claim(text="ReLU is better.", activation="relu"), compare_runs(runs, "gelu"))[0] == "not supported"
 
 
 def test_a_score_that_is_not_finite_is_a_divergence(runs):

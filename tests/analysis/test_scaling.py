@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.scaling import size_trends, slope_over_sizes
 from actbench.report.page import StudyText, write_report
 from actbench.report.scaling import plot_scaling, scaling_table
@@ -93,7 +93,7 @@ def runs(tmp_path_factory):
 
 
 def test_models_are_ordered_by_size_and_form_one_trend(runs):
-    family = compare(runs[::-1], "gelu")
+    family = compare_runs(runs[::-1], "gelu")
     assert [cohort.name for cohort in family.cohorts] == list(SIZES)
     (trend,) = size_trends(family.all[::-1])
     assert (trend.variant, trend.against, trend.unit) == ("raf", "gelu", "nats")
@@ -107,21 +107,21 @@ def test_a_size_with_a_failed_run_is_left_out(runs, tmp_path, monkeypatch):
         return fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "raf", 6, name=name, finished=False, **shape))
 
     runs = [*runs, failed("large", 2)]
-    trends, panels = size_trends(compare(runs, "gelu").all), collected(monkeypatch, "scaling")
+    trends, panels = size_trends(compare_runs(runs, "gelu").all), collected(monkeypatch, "scaling")
     (row,) = scaling_table(trends).to_json()["rows"]
     assert [size["model"] for size in row["sizes"]] == ["small", "medium"]
     plot_scaling(trends, tmp_path / "unwritten.svg")
     assert list(panels[0].lines[-1].get_xdata()) == [100_000, 400_000]
-    (trend,) = size_trends(compare([*runs, failed("medium", 1)], "gelu").all)
+    (trend,) = size_trends(compare_runs([*runs, failed("medium", 1)], "gelu").all)
     assert trend.slope is None
 
 
 def test_another_setup_is_a_series_of_its_own(runs, tmp_path):
     with_muon = series(tmp_path, "-muon", recipe={"optimizer": {"kind": "muon", "lr": 1e-3}})
-    trends = size_trends(compare(runs + with_muon, "gelu").all)
+    trends = size_trends(compare_runs(runs + with_muon, "gelu").all)
     models = sorted([point.comparison.cohort.name for point in trend.points] for trend in trends)
     assert models == [list(SIZES), [f"{name}-muon" for name in SIZES]]
-    assert size_trends(compare(runs[:12] + with_muon[12:24], "gelu").all) == []
+    assert size_trends(compare_runs(runs[:12] + with_muon[12:24], "gelu").all) == []
 
 
 def test_models_with_other_tokenizers_are_compared_in_bits_per_byte(tmp_path):
@@ -129,7 +129,7 @@ def test_models_with_other_tokenizers_are_compared_in_bits_per_byte(tmp_path):
     for run in runs:
         n_tokens = {"small": 400, "medium": 200}[run.recipe.name]
         run.info["data"] |= {"hash": str(n_tokens), "splits": {"validation": {"tokens": n_tokens, "bytes": 1000}}}
-    (trend,) = size_trends(compare(runs, "gelu").all, is_one_setup=True)
+    (trend,) = size_trends(compare_runs(runs, "gelu").all, is_one_setup=True)
     small, medium = -0.1 + np.mean(NOISE), -0.06 + 1.5 * np.mean(NOISE)
     assert trend.unit == "bits per byte"
     assert trend.slope.estimate.mean == pytest.approx((0.2 * medium - 0.4 * small) / 2 / math.log(2))

@@ -13,7 +13,7 @@ from actbench.analysis.aggregates import (
     performance_profile,
     probability_of_improvement,
 )
-from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.comparisons import PlannedComparison, compare_runs
 from actbench.report.figures.results import plot_profiles
 from actbench.report.tables.differences import one_pretraining_table, tasks_table
 from support import fake_runs
@@ -85,13 +85,13 @@ def test_finetunings_are_averaged_and_only_seeds_with_all_tasks_count(tmp_path):
         for task, level in (("cola", 50), ("sst2", 80)):
             runs += tuned(tmp_path, "gelu", seed, task, level + seed - 1, level + seed + 1)
             runs += tuned(tmp_path, "raf", seed, task, level + 3 * seed, level + 3 * seed + 4)
-    table = tasks_table(compare(runs, "gelu"))
+    table = tasks_table(compare_runs(runs, "gelu"))
     assert table.rows[1].cells[1:4] == ("raf", "2", "2")
     assert table.rows[1].cells[5:] == ("68.50", "+3.00", "1.00")
     assert table.rows[1].values["mean_difference"]["interval_95"] == pytest.approx((-9.71, 15.71), abs=0.01)
     assert "mean_difference.value" in table.to_csv()
     assert "without a seed that was run on all tasks: bert-nano silu." in table.notes[-1]
-    assert all(result.baseline is None for result in over_tasks(compare(runs, "silu").finetuning))
+    assert all(result.baseline is None for result in over_tasks(compare_runs(runs, "silu").finetuning))
 
 
 def test_the_mean_over_tasks_names_a_partner_with_another_attention(tmp_path):
@@ -101,7 +101,7 @@ def test_the_mean_over_tasks_names_a_partner_with_another_attention(tmp_path):
         parent = fake_runs.pretrain(tmp_path, activation, recipe={"model": {**model, "attention": attention}})
         for task in ("cola", "rte"):
             runs += [fake_runs.finetune(tmp_path, parent, task, seed, score=score) for seed in (0, 1)]
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     cells = tasks_table(family).rows[-1].cells
     assert (cells[1], cells[-2]) == ("raf (based attention) − gelu (based attention)", "+10.00")
     cells = one_pretraining_table(family).rows[-1].cells
@@ -111,7 +111,7 @@ def test_the_mean_over_tasks_names_a_partner_with_another_attention(tmp_path):
 def test_the_mean_over_tasks_leaves_out_finetunings_without_a_partner(tmp_path):
     runs = tuned(tmp_path, "gelu", 0, "cola", 50) + tuned(tmp_path, "gelu", 0, "rte", 70, 50)
     runs += tuned(tmp_path, "raf", 0, "cola", 49, 99) + tuned(tmp_path, "raf", 0, "rte", 69)
-    _, raf = over_tasks(compare(runs, "gelu").finetuning)
+    _, raf = over_tasks(compare_runs(runs, "gelu").finetuning)
     assert raf.mean_difference.mean == pytest.approx(-1) and len(raf.runs) == 2
 
 
@@ -121,9 +121,9 @@ def test_models_with_one_pretraining_are_compared_over_finetuning_seeds(tmp_path
     for task in gelu:
         runs += tuned(tmp_path, "gelu", 0, task, *gelu[task]) + tuned(tmp_path, "raf", 0, task, *raf[task])
     stated = PlannedComparison(activation="raf", against="raf (tune=fixed-activation)")
-    table = one_pretraining_table(compare(runs, "gelu", (), [stated]))
+    table = one_pretraining_table(compare_runs(runs, "gelu", (), [stated]))
     cola, _, against_fixed, mean = (row.values["difference"] for row in table.rows if row.cells[2] == "raf")
     assert cola["interval_95"] == pytest.approx(stats.ttest_rel(raf["cola"], gelu["cola"]).confidence_interval(0.95))
     assert (against_fixed["pairs"], against_fixed["dropped"]) == (2, 1)
     assert mean["mean"] == pytest.approx(np.mean([*raf.values()]) - np.mean([*gelu.values()]))
-    assert not one_pretraining_table(compare(runs + tuned(tmp_path, "gelu", 1, "cola", 50), "gelu")).rows
+    assert not one_pretraining_table(compare_runs(runs + tuned(tmp_path, "gelu", 1, "cola", 50), "gelu")).rows

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from actbench.analysis.claims import Claim, Statement, judge
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.statistics import corrected, paired_difference
 from actbench.report.findings import findings
 from actbench.report.page import StudyText
@@ -38,7 +38,7 @@ def test_an_interval_that_excludes_zero_is_never_equivalent(tmp_path):
     runs = fake_runs.over_seeds(tmp_path, {**by_name, "elu": losses(0, 0.001), "tanh": [4.0] * 6})
 
     def verdicts(**options):
-        found = [each.finding for each in compare(runs, "gelu", **options).pretraining[1:]]
+        found = [each.finding for each in compare_runs(runs, "gelu", **options).pretraining[1:]]
         return {each.question.variant: (each.verdict, each.is_below_margin) for each in found}
 
     assert verdicts() == {
@@ -49,7 +49,7 @@ def test_an_interval_that_excludes_zero_is_never_equivalent(tmp_path):
         "tanh": ("level", False),
     }
     assert verdicts(margin=0.002)["silu"] == ("worse", False) and verdicts(margin=0.05)["mish"] == ("level", False)
-    elu, mish, relu, silu, *_ = findings(compare(runs, "gelu"))["bert-nano"]
+    elu, mish, relu, silu, *_ = findings(compare_runs(runs, "gelu"))["bert-nano"]
     assert elu.startswith("elu is equivalent to gelu, within ±0.005 nats")
     assert mish.endswith("(95% CI −0.0277 to +0.0277; 6 paired seeds). Any gain is at most 2.7% in perplexity.")
     assert relu.startswith("relu is worse than gelu: Δ = +0.0110 nats") and "by less than the margin" in silu
@@ -62,7 +62,7 @@ def test_each_model_is_corrected_alone(tmp_path):
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [4.0] * 6, "raf": losses(-0.012, 0.01)}, name="one")
     others = {"gelu": [4.0] * 6, "relu": losses(0.001, 0.02), "silu": losses(0.002, 0.02)}
     runs += fake_runs.over_seeds(tmp_path, others, name="two", layers=2)
-    differences = {c.variant.label: c.difference for c in compare(runs, "gelu").pretraining}
+    differences = {c.variant.label: c.difference for c in compare_runs(runs, "gelu").pretraining}
     assert (differences["raf"].tests, differences["raf"].loss_verdict, differences["relu"].tests) == (1, "better", 2)
 
 
@@ -71,7 +71,7 @@ def test_a_claim_is_a_family_of_its_own_only_if_it_was_stated_before_the_runs(tm
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [4.0] * 6, "raf": losses(-0.012, 0.01), "relu": losses(0, 0.02)})
     claim = Claim(text="RAF is better.", activation="raf")
     statement = Statement(time=datetime.now(UTC), finished=finished, baseline="gelu", claim=claim)
-    family = compare(runs, "gelu", claim_of=StudyText("", "", (claim,), statements=(statement,)).claim_of)
+    family = compare_runs(runs, "gelu", claim_of=StudyText("", "", (claim,), statements=(statement,)).claim_of)
     judged, (finding,) = judge(claim, family)
     assert (judged, finding.difference.tests) == (verdict, tests)
     assert (finding.difference.interval[1] < 0) == (verdict == "supported")

@@ -171,7 +171,7 @@ def masked(length=32):
 def test_batches_are_a_function_of_seed_and_position():
     stream, *parts = (TrainingStream(masked(), 12, seed=3) for _ in range(4))
     for number, part in enumerate(parts):
-        part.take_part(number, 3)
+        part.shard(number, 3)
     for position in (0, 5, 82, 200):  # 82 batches an epoch: across its end, and in the next ones
         batch = stream.batch(position)
         rows = [part.batch(position) for part in parts]

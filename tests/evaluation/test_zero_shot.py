@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from actbench.analysis.claims import Claim, judge
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.cli import evaluate as command
 from actbench.data.tasks import requests
 from actbench.evaluation.evaluate import evaluate
@@ -134,12 +134,12 @@ def test_scores_are_paired_by_seed_and_kept_apart_from_fine_tuning(tmp_path):
     for parent in fake_runs.pairs(tmp_path):
         gain = 0.02 + 0.001 * (parent.seed % 2) if parent.activation == "raf" else 0
         runs += [parent, scored(parent, "piqa", 0.5 + parent.seed / 100 + gain)]
-    family = compare([*runs, fake_runs.finetune(tmp_path, runs[0], "piqa")], "gelu")
+    family = compare_runs([*runs, fake_runs.finetune(tmp_path, runs[0], "piqa")], "gelu")
     _, raf = family.zero_shot
     assert (raf.difference.mean, raf.difference.pairs) == (pytest.approx(2.05), 6)
-    assert judge(Claim(text="t", activation="raf", task="piqa"), compare(runs, "gelu"))[0] == "supported"
+    assert judge(Claim(text="t", activation="raf", task="piqa"), compare_runs(runs, "gelu"))[0] == "supported"
     more = [scored(run, "sciq", 0.3) for run in runs if run.kind == "pretrain"]
-    verdict, (finding,) = judge(Claim(text="t", activation="raf", task="zero-shot"), compare(runs + more, "gelu"))
+    verdict, (finding,) = judge(Claim(text="t", activation="raf", task="zero-shot"), compare_runs(runs + more, "gelu"))
     assert (verdict, finding.difference.mean) == ("supported", pytest.approx(2.05 / 2))
     assert "piqa (10 of 20)" in " ".join(caveats(runs, "gelu"))
 
@@ -211,6 +211,6 @@ def test_scores_of_different_metrics_are_no_pair_and_few_shot_ones_are_marked(tm
     runs = [scored(parent, "piqa", 0.5) for parent in fake_runs.pairs(tmp_path, seeds=1)]
     runs[0].info["task"]["headline"], runs[1].info["task"]["headline"] = "acc", "acc_norm"
     runs[0].info["data"]["shots"] = 5
-    comparisons = compare(runs, "gelu").zero_shot
+    comparisons = compare_runs(runs, "gelu").zero_shot
     assert [each.difference for each in comparisons] == [None, None]
     assert {task_name(each) for each in comparisons} == {"piqa (subset, 5-shot)", "piqa (subset)"}

@@ -8,7 +8,7 @@ import pytest
 
 from actbench.analysis import two_runs
 from actbench.analysis.claims import Claim
-from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.comparisons import PlannedComparison, compare_runs
 from actbench.config import load_recipe
 from actbench.evaluation.load import load
 from actbench.report.caveats import caveats
@@ -87,7 +87,7 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
     for activation in ("gelu", "relu"):
         for attention in ("softmax", "based"):
             runs.append(train(recipe, f"model.activation.name={activation}", f"model.attention={attention}"))
-    partners = {each.variant.label: each.partner.label for each in compare(runs, "gelu").all if each.partner}
+    partners = {each.variant.label: each.partner.label for each in compare_runs(runs, "gelu").all if each.partner}
     assert partners == {
         "relu": "gelu",
         "gelu (based attention)": "gelu",
@@ -95,11 +95,11 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
     }
     said = " ".join(caveats(runs, "gelu"))
     assert "the attention of gelu (based attention) is compared with" in said
-    assert two_runs.compare(runs[0], runs[1])["why"].endswith("differ in the attention alone")
-    assert "the activation and the attention" in two_runs.compare(runs[0], runs[3])["why"]
+    assert two_runs.side_by_side(runs[0], runs[1])["why"].endswith("differ in the attention alone")
+    assert "the activation and the attention" in two_runs.side_by_side(runs[0], runs[3])["why"]
 
     both = "relu (based attention)"
-    family = compare(runs, "gelu", stated=[PlannedComparison(activation=both, against="gelu")])
+    family = compare_runs(runs, "gelu", stated=[PlannedComparison(activation=both, against="gelu")])
     assert "than gelu (based attention)," in claim_text(Claim(text="It is better.", activation=both), family).tested
     tables = {table.name: table.to_text(300) for table in [league_table(family, ()), *result_tables(family)]}
     for name in ("league", "pretraining-differences"):

@@ -11,7 +11,7 @@ import pytest
 from scipy import stats
 
 from actbench.analysis.claims import Claim, Statement
-from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.comparisons import PlannedComparison, compare_runs
 from actbench.analysis.suites import GLUE_TASKS, SQUAD_TASKS
 from actbench.data.tasks import glue, squad
 from actbench.report.caveats import caveats
@@ -73,7 +73,7 @@ def report(runs, tmp_path_factory):
 
 
 def test_each_kind_of_task_and_number_of_examples_has_its_own_mean(runs):
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     tables = {table.name: table for table in suite_tables(family)}
     assert list(tables) == ["tasks-glue-100", "tasks-glue", "tasks-squad"]
     assert [table.rows[0].values["over_tasks"]["mean"] for table in tables.values()] == pytest.approx([57.5, 70, 10])
@@ -125,7 +125,7 @@ def test_pdflatex_sets_it_within_the_page(report, tmp_path):
 
 
 def test_a_claim_on_a_mean_has_a_size_a_margin_and_a_rival(runs):
-    family = compare(runs, "gelu", stated=[PlannedComparison(activation="silu", against="relu")])
+    family = compare_runs(runs, "gelu", stated=[PlannedComparison(activation="silu", against="relu")])
     for keys, verdict in (
         ({"train_size": 100}, "supported"),
         ({"train_size": "all"}, "refuted"),
@@ -166,14 +166,14 @@ def test_settings_may_differ_by_task_but_a_task_counts_once(tmp_path):
     for epochs in (2, 3):
         runs += tuned(parent, {"cola": 10}, epochs, lr=1e-4, epochs=epochs)
         runs += tuned(parent, {"rte": 50}, epochs, lr=1e-3, epochs=epochs)
-    first, second = suite_tables(compare(runs, "gelu"))
+    first, second = suite_tables(compare_runs(runs, "gelu"))
     assert (first.rows[0].cells[-1], second.rows[0].cells[-1]) == ("32.0", "33.0")
     assert "epochs 3" in second.title and first.name != second.name
 
 
 def test_an_activation_that_lacks_a_task_has_no_mean(tmp_path):
     runs = tuned(model(tmp_path, "gelu"), {"cola": 10, "rte": 50}) + tuned(model(tmp_path, "silu"), {"rte": 51})
-    (table,) = suite_tables(compare(runs, "gelu"))
+    (table,) = suite_tables(compare_runs(runs, "gelu"))
     assert table.rows[1].cells == ("silu", "–", "51.0", "–") and "No mean for silu" in table.to_text()
 
 
@@ -181,7 +181,7 @@ def test_shared_draws_are_named_beside_the_table_the_claim_and_the_caveats(tmp_p
     runs = []
     for parent in fake_runs.pairs(tmp_path, seeds=2, layers=1, steps=5):
         runs += tuned(parent, {"cola": 10, "rte": 50})
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     claim = claim_text(Claim(text="RAF is better.", activation="raf", task="glue"), family)
     for notes in (suite_tables(family)[0].notes, claim.cautions, caveats(runs, "gelu")):
         assert "The pairs share 1 draw of 100 examples" in " ".join(notes)
@@ -192,8 +192,8 @@ def test_the_note_on_correction_names_the_row_that_is_tested_alone(tmp_path):
     for i, activation in enumerate(("gelu", "silu", "relu", "relu2")):
         for seed, gain in enumerate(GAINS):
             runs += tuned(model(tmp_path, activation, seed), {"cola": 10, "rte": 50}, i * gain)
-    (claimed,) = suite_tables(compare(runs, "gelu", claim_of=Claim(**ON_GLUE).is_about))
-    (other,) = suite_tables(compare(runs, "gelu"))
+    (claimed,) = suite_tables(compare_runs(runs, "gelu", claim_of=Claim(**ON_GLUE).is_about))
+    (other,) = suite_tables(compare_runs(runs, "gelu"))
     assert claimed.notes[1].endswith("of 2 comparisons. A claim stated in advance is tested alone: silu.")
     assert other.notes[1].endswith("of 3 comparisons.")
 
@@ -208,7 +208,7 @@ def test_a_zero_shot_verdict_has_a_warning_unless_pretraining_shows(of_untrained
             (model(tmp_path, "gelu", seed, steps=1, name="untrained"), of_untrained + gain - 2),
         ):
             runs += [fake_runs.zero_shot(tmp_path, parent, task, score / 100) for task in ("piqa", "sciq")]
-    (table,) = suite_tables(compare(runs, "gelu"))
+    (table,) = suite_tables(compare_runs(runs, "gelu"))
     assert table.name == "tasks-zero-shot" and table.rows[2].cells[-1] == verdict
     assert table.rows[1].cells[-3:] == ("34.7", "+2.0 [+0.9, +3.1]", "better")
     for text in (table.to_text(80), table.to_latex()):
@@ -223,7 +223,7 @@ def with_failures(runs, has_failed):
 
 def test_a_failed_run_takes_its_pair_out_of_the_difference(runs):
     runs = with_failures(runs, lambda run: (run.activation, run.seed, run.task) == ("silu", 0, "rte"))
-    (table,) = suite_tables(compare(runs, "gelu"))
+    (table,) = suite_tables(compare_runs(runs, "gelu"))
     silu, notes = table.rows[2].values, " ".join(table.notes)
     assert silu["difference"]["mean"] == pytest.approx(GAINS[1:].mean()) and silu["verdict"] == "runs failed"
     assert "Δ of silu leaves out 1 of 6 pairs" in notes and "may not equal Δ" in notes and "Δ of relu" not in notes
@@ -231,7 +231,7 @@ def test_a_failed_run_takes_its_pair_out_of_the_difference(runs):
 
 def test_a_control_stays_a_row_if_a_task_fails_for_all_other_models(runs):
     runs = with_failures(runs, lambda run: (run.recipe.name, run.task) == ("bert-nano", "rte"))
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     (table,) = suite_tables(family)
     assert (table.name, table.rows[3].cells[0], table.rows[3].cells[-1]) == ("tasks-glue-100", "bert-brief", "worse")
     assert "Only gelu" not in str(findings(family))
@@ -251,11 +251,11 @@ def published_finetunings(folder, study, seeds):
 
 @pytest.mark.slow
 def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
-    (with_100,) = suite_tables(compare(published_finetunings(tmp_path, "raft-draws", range(1200, 1206)), "gelu"))
+    (with_100,) = suite_tables(compare_runs(published_finetunings(tmp_path, "raft-draws", range(1200, 1206)), "gelu"))
     runs = published_finetunings(tmp_path, "raft-tasks", range(920, 926))
     stated = PlannedComparison(activation="raf", against="raf (tune=fixed-activation)")
     claim = Claim(text="RAF is better.", activation="raf", task="squad")
-    _, with_all, on_squad = suite_tables(compare(runs, "gelu", stated=[stated], claim_of=claim.is_about))
+    _, with_all, on_squad = suite_tables(compare_runs(runs, "gelu", stated=[stated], claim_of=claim.is_about))
     page = (ROOT / "docs/results/raft.md").read_text("utf-8").replace("\\", "")
     for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
         assert " | ".join(row.cells[1:]) in page
@@ -271,7 +271,7 @@ def test_on_a_scale_of_losses_lower_is_better():
 
 def test_the_interval_of_a_mean_is_widened_for_the_tables_other_rows(runs):
     """SiLU has the smaller p of two rows, so Holm's method tests it at 2.5 %."""
-    table = suite_tables(compare(runs, "gelu"))[0]
+    table = suite_tables(compare_runs(runs, "gelu"))[0]
     low, high = stats.ttest_1samp(GAINS, 0).confidence_interval(0.975)
     assert table.rows[2].cells[-2] == f"+2.0 [{low:+.1f}, {high:+.1f}]"
 
@@ -282,7 +282,7 @@ def test_mnli_counts_in_a_mean_with_both_of_its_development_sets(tmp_path):
     mnli = fake_runs.finetune(
         tmp_path, parent, "mnli", score=0.6, scores=sets, stand_in=False, settings={"train_size": 100}
     )
-    (table,) = suite_tables(compare([parent, mnli, *tuned(parent, {"rte": 50})], "gelu"))
+    (table,) = suite_tables(compare_runs([parent, mnli, *tuned(parent, {"rte": 50})], "gelu"))
     assert table.rows[0].cells == ("gelu", "70.0", "50.0", "60.0")
 
 
@@ -291,4 +291,4 @@ def test_a_tasks_other_scores_are_means_over_its_runs(tmp_path):
     for seed, f1 in enumerate((0.7, 0.8)):
         parent, scores = model(tmp_path, "gelu", seed), {"dev": {"accuracy": 0.6, "f1": f1}}
         runs += [parent, fake_runs.finetune(tmp_path, parent, "mrpc", score=0.6, scores=scores, stand_in=False)]
-    assert "f1 75.00" in finetuning_table(compare(runs, "gelu")).rows[0].cells
+    assert "f1 75.00" in finetuning_table(compare_runs(runs, "gelu")).rows[0].cells

@@ -12,7 +12,7 @@ from matplotlib.text import Text
 from PIL import Image
 
 from actbench.analysis.cohorts import cohorts
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.speedups import Curve
 from actbench.cli.plot import activations
 from actbench.report.figures.colours import KNOWN_COLOURS, colours
@@ -78,7 +78,7 @@ def test_a_few_validations_are_dots_beside_the_curve_of_the_training_loss(drawn,
 
 def test_the_difference_over_training_is_paired_by_seed(drawn, tmp_path):
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0, 6.0, 9.0], "raf": [4.9, 5.7]})
-    paired = [comparison for comparison in compare(runs, "gelu").pretraining if comparison.difference]
+    paired = [comparison for comparison in compare_runs(runs, "gelu").pretraining if comparison.difference]
     plot_differences_over_training(paired, {"raf": "red"}, tmp_path / "d.svg")
     _, training, validation = drawn[0].lines
     assert training.get_ydata() == pytest.approx([-0.2] * 40)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from actbench.analysis.claims import Claim, Statement
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.report.claims import claim_text
 from actbench.report.page import StudyText, write_report
 from actbench.report.short_runs import is_short
@@ -53,7 +53,7 @@ def test_no_number_of_tokens_a_parameter_lifts_that_limit(tmp_path):
     runs = fake_runs.pairs(tmp_path, layers=1, steps=5)
     for run in runs:
         run.summary["tokens"] = 10 * run.info["model"]["parameters"]
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     claim = claim_text(Claim(text="RAF wins.", activation="raf"), family)
     differences, claims = verdicts_table(family, [claim], 0, {}).to_text().split("\nClaims\n")
     assert "head start" not in differences and "head start" in claims
@@ -72,7 +72,7 @@ def test_a_study_ends_with_a_short_table_of_its_claims(tmp_path):
         activation = recipe.model.activation.name
         runs.append(fake_runs.pretrain(tmp_path, activation, recipe.seed, name=recipe.name, layers=1, steps=steps))
     stated = Statement(time=datetime.now(UTC), finished=0, baseline="gelu", claim=None, claims=study.claims)
-    family = compare(runs, "gelu", stated=study.comparisons)
+    family = compare_runs(runs, "gelu", stated=study.comparisons)
     claims = [claim_text(claim, family, [stated]) for claim in study.claims]
     screen = verdicts_table(family, claims, 0, {}).to_text(80)
     differences, last = screen.split("\nClaims\n")
@@ -92,7 +92,7 @@ def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_pa
         run.info["data"]["vocabulary_size"] = 1999  # fewer than the recipe asks for
     runs.append(fake_runs.finetune(tmp_path, runs[0], "rte"))
     runs[-1].info["finetune"]["length"] = 128
-    pretraining, finetuning = setup_tables(compare(runs, "gelu", ["optimizer.lr"]))
+    pretraining, finetuning = setup_tables(compare_runs(runs, "gelu", ["optimizer.lr"]))
     cells = dict(row.cells for row in pretraining.rows)
     expected = {"depth (layers)": "3", "width": "64", "context (tokens)": "37", "vocabulary": "1,999", "steps": "10"}
     assert cells.items() >= expected.items() and "experts" not in cells
@@ -105,7 +105,7 @@ def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_pa
 
 def test_the_set_up_names_every_departure_from_the_family(tmp_path):
     def cells(**recipe):
-        table, _ = setup_tables(compare([fake_runs.pretrain(tmp_path, steps=5, recipe=recipe)], "gelu"))
+        table, _ = setup_tables(compare_runs([fake_runs.pretrain(tmp_path, steps=5, recipe=recipe)], "gelu"))
         return dict(row.cells for row in table.rows)
 
     bert = fake_runs.pretrain(tmp_path, steps=10).info["recipe"]["model"]

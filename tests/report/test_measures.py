@@ -20,7 +20,7 @@ from scipy import stats
 from study_tables import results_of
 
 from actbench.analysis.claims import Claim, Statement, preregistered_at
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.quantities import text_name
 from actbench.analysis.task_means import mean_difference
 from actbench.report.claims import claim_text
@@ -126,7 +126,7 @@ def stated(**changes):
 def compared(runs):
     study = Study(**STUDY)
     text = StudyText("", "", study.claims, statements=(stated(),))
-    return compare(runs, "swiglu", stated=study.comparisons, claim_of=text.claim_of, controls=study.controls)
+    return compare_runs(runs, "swiglu", stated=study.comparisons, claim_of=text.claim_of, controls=study.controls)
 
 
 @pytest.fixture(scope="module")
@@ -227,7 +227,7 @@ def test_ranks_get_a_verdict_only_between_matrices_of_one_shape(family):
 
 def test_older_evaluations_have_no_bits_per_byte(tmp_path):
     parents = fake_runs.over_seeds(tmp_path, {"swiglu": [5], "silu": [5]}, name="whole", layers=1, steps=5)
-    family = compare([fake_runs.zero_shot(tmp_path, parent, "sciq", 0.6) for parent in parents], "swiglu")
+    family = compare_runs([fake_runs.zero_shot(tmp_path, parent, "sciq", 0.6) for parent in parents], "swiglu")
     assert "actbench eval zero-shot adds" in on(family, measure="bits_per_byte", task="sciq").reasons[0]
 
 

@@ -12,7 +12,7 @@ from pylatexenc.latexencode import get_builtin_uni2latex_dict
 from scipy import stats
 
 from actbench.activations import get
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.grids import GRID_SEED
 from actbench.report.methods import Formula, Methods, methods
 from actbench.report.numbers import NOTHING, Bold
@@ -65,7 +65,7 @@ def grids(runs):
 
 
 def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_smallest(runs):
-    table = main_table(compare(runs, "gelu", RATE), ["the-bert"])
+    table = main_table(compare_runs(runs, "gelu", RATE), ["the-bert"])
     assert [column.title for column in table.columns if "LR" in column.title] == ["tuned LR", "LR"]
     assert table.groups == [("", 1), ("the-bert (0.43 M)", 5), ("a-gpt (0.9 M)", 4)]
     gelu, raf = (row.cells for row in table.rows)
@@ -84,21 +84,21 @@ def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_sm
 def test_the_digits_follow_the_width_of_the_interval(tmp_path, noise, loss):
     """The interval is 0.022 times the `noise` wide."""
     losses = {"gelu": [5.12346] * 6, "relu": [5.0 + noise * each for each in NOISE]}
-    gelu, relu = main_table(compare(fake_runs.over_seeds(tmp_path, losses, **SMALL), "gelu")).rows
+    gelu, relu = main_table(compare_runs(fake_runs.over_seeds(tmp_path, losses, **SMALL), "gelu")).rows
     assert gelu.cells[1] == loss and list(map(len, re.findall(r"\d\.\d+", relu.cells[2]))) == [len(loss)] * 3
 
 
 def test_the_main_table_shows_no_difference_of_survivors(tmp_path):
     runs = fake_runs.pairs(tmp_path, **SMALL)
     runs.append(fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "raf", 6, finished=False, **SMALL)))
-    _, raf = main_table(compare(runs, "gelu")).rows
+    _, raf = main_table(compare_runs(runs, "gelu")).rows
     assert not re.search(r"\d", raf.cells[2])
 
 
 def test_an_activation_whose_runs_all_failed_is_in_the_main_table_and_the_methods(tmp_path):
     runs = fake_runs.pairs(tmp_path, **SMALL)
     runs += [fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "relu", s, finished=False, **SMALL)) for s in (0, 1)]
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     assert main_table(family).rows[-1].cells[:2] == ("relu", "no result")
     assert "2 runs failed, with ReLU" in methods(family, []).to_markdown()
 
@@ -107,7 +107,7 @@ def test_the_methods_give_the_denominator_and_degrees_that_ran(tmp_path):
     run = fake_runs.pretrain(tmp_path, "raf", **SMALL)
     run.info["recipe"]["model"]["activation"] |= {"version": "B", "degrees": [3, 2]}
     formula = r"\sum_{i=0}^{3} a_i x^i}{1 + \left|\sum_{j=1}^{2} b_j x^j\right|}"
-    assert formula in methods(compare([run], "gelu"), []).to_latex()
+    assert formula in methods(compare_runs([run], "gelu"), []).to_latex()
 
 
 def test_a_grid_over_the_rate_of_the_coefficients_is_in_the_methods_and_is_drawn(tmp_path):
@@ -126,7 +126,7 @@ def test_quotation_marks_and_options_keep_their_look():
 
 
 def test_the_methods_have_the_values_of_the_runs(runs, grids):
-    paragraph = methods(compare(runs, "gelu", RATE), grids)
+    paragraph = methods(compare_runs(runs, "gelu", RATE), grids)
     values = ["1 layer,", "width 64", "4 heads", "0.43 M", "0.9 M", "20 steps", "13 sequences", "2,048", "decay 0.07"]
     values += ["fp32", "0.001 to 0.008", "6 seeds", "CoLA", "RTE", "300 training examples", "Holm", "built-in corpus"]
     for text in (paragraph.to_markdown(), paragraph.to_latex()):
@@ -134,14 +134,14 @@ def test_the_methods_have_the_values_of_the_runs(runs, grids):
         assert r"\sum_{i=0}^{5} a_i x^i}{1 + \sum_{j=1}^{4} |b_j x^j|}$" in text
         assert text.index("the-bert") < text.index("a-gpt")
         assert "vertex" not in text and "extrapolated" not in text
-    untuned = methods(compare(runs, "gelu", RATE), []).to_markdown()
+    untuned = methods(compare_runs(runs, "gelu", RATE), []).to_markdown()
     assert "0.001 (GELU) and 0.002 (RAF)" in untuned and "grid" not in untuned
 
 
 def test_the_methods_quote_a_users_function_from_the_runs_copy(tmp_path):
     code = 'def my_act(x):\n    """Mine."""\n    return x * x.abs() ** 0.5\n'
     paragraph = methods(
-        compare([fake_runs.pretrain(tmp_path, f"{fake_runs.OWN}:my_act", copy_of_own=code)], "gelu"), []
+        compare_runs([fake_runs.pretrain(tmp_path, f"{fake_runs.OWN}:my_act", copy_of_own=code)], "gelu"), []
     )
     assert "`x * x.abs() ** 0.5`" in paragraph.to_markdown() and r"my\_act" in paragraph.to_latex()
 
@@ -161,7 +161,7 @@ def test_a_run_records_the_formula_of_a_users_activation(tiny_recipe, write):
     file = write(DECLARING, "cubed.py").resolve()
     run = train(tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1, "activation": {"name": f"{file}:Cubed"}}))
     file.unlink()
-    assert "$x^3$" in methods(compare([run], "gelu"), []).to_latex()
+    assert "$x^3$" in methods(compare_runs([run], "gelu"), []).to_latex()
 
 
 def test_the_hyperparameters_have_a_dash_only_where_a_setting_does_not_apply(runs, tmp_path):
@@ -172,7 +172,7 @@ def test_the_hyperparameters_have_a_dash_only_where_a_setting_does_not_apply(run
     ]
     for run in others:
         run.info["recipe"]["model"] = model | {"activation": {"name": "raf"}}
-    table, _ = setup_tables(compare(runs + others, "gelu", RATE))
+    table, _ = setup_tables(compare_runs(runs + others, "gelu", RATE))
     assert [column.title for column in table.columns[1:]] == ["the-bert", "a-gpt", "other"]
     cells = {setting: of_models for setting, *of_models in (row.cells for row in table.rows)}
     assert cells["corpus"] == ["built-in", "built-in", "notes.txt"] and cells["seeds"] == ["0 to 5", "0 to 5", "3, 8"]
@@ -190,7 +190,7 @@ def test_the_loss_at_equal_time_is_that_of_a_slower_function_part_of_the_way(tmp
     halfway = [
         row["loss"] for run in runs[3:] for row in run.metrics() if (row["kind"], row["step"]) == ("validation", 100)
     ]
-    gelu, raf = (row.values["at_equal_time"] for row in cost_table(compare(runs, "gelu")).rows)
+    gelu, raf = (row.values["at_equal_time"] for row in cost_table(compare_runs(runs, "gelu")).rows)
     assert gelu == pytest.approx({"seconds": 819_200 / 13_000, "validation_loss": 5.2})
     assert raf == pytest.approx({"seconds": 819_200 / 13_000, "validation_loss": np.mean(halfway)})
 

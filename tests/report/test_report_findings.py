@@ -5,7 +5,7 @@ import pytest
 from scipy import stats
 
 from actbench.analysis.claims import Claim
-from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.comparisons import PlannedComparison, compare_runs
 from actbench.report.caveats import caveats
 from actbench.report.claims import claim_text
 from actbench.report.findings import ONE_CHECKPOINT, describe_runs, findings
@@ -18,7 +18,7 @@ from support.fake_runs import pairs
 
 
 def tables(runs, baseline="gelu", stated=()):
-    family = compare(runs, baseline, (), [PlannedComparison(activation=a, against=b) for a, b in stated])
+    family = compare_runs(runs, baseline, (), [PlannedComparison(activation=a, against=b) for a, b in stated])
     return {table.name: table for table in result_tables(family)}
 
 
@@ -82,7 +82,7 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
     losses = {"gelu": [5.0] * 6, "mish": 5.05 + noise, "relu": 4.87 + noise, "raf": 4.5 + noise[:5] / 100}
     runs = fake_runs.over_seeds(tmp_path, losses | {"silu": 4.8 + noise / 50, "relu2": 5.3 + noise / 50}, steps=5)
     runs += [fake_runs.finetune(tmp_path, run, task) for run in (runs[0], runs[6]) for task in ("cola", "rte")]
-    assert [sentence.partition(": Δ")[0] for sentence in findings(compare(runs, "gelu"))["bert-nano"]] == [
+    assert [sentence.partition(": Δ")[0] for sentence in findings(compare_runs(runs, "gelu"))["bert-nano"]] == [
         "mish does not differ significantly from gelu",
         "raf against gelu has no verdict: too few seeds (5 in pairs, and it takes 6).",
         "relu does not differ significantly from gelu",
@@ -91,13 +91,17 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
         "On cola (stand-in), rte (stand-in) and stand-in tasks (mean of 2), "
         "mish against gelu has no verdict: too few seeds (1 in pairs, and it takes 6).",
     ]
-    assert findings(compare(runs[:1], "gelu")) == {"bert-nano": ["Only gelu was run: there is nothing to compare."]}
-    assert findings(compare(runs[6:7], "gelu"))["bert-nano"][0].startswith("No comparison is possible for mish (no")
+    assert findings(compare_runs(runs[:1], "gelu")) == {
+        "bert-nano": ["Only gelu was run: there is nothing to compare."]
+    }
+    assert findings(compare_runs(runs[6:7], "gelu"))["bert-nano"][0].startswith(
+        "No comparison is possible for mish (no"
+    )
 
 
 def test_a_variant_whose_runs_all_failed_is_named_and_no_other_takes_its_label(tmp_path):
     runs = pairs(tmp_path, recipe={"optimizer": {"lr": 1e-3, "activation": {"frozen": True}}})
-    family = compare([*runs, fake_runs.pretrain(tmp_path, "raf", finished=False)], "gelu")
+    family = compare_runs([*runs, fake_runs.pretrain(tmp_path, "raf", finished=False)], "gelu")
     assert findings(family)["bert-nano"] == [
         "raf (frozen=True) is better than gelu: Δ = −0.0498 nats (95% CI −0.0609 to −0.0387; 6 paired seeds).",
         "No run of raf has a result (failed or unfinished).",
@@ -110,7 +114,7 @@ def test_a_score_that_is_not_finite_is_left_out(tmp_path):
     runs = [fake_runs.finetune(tmp_path, run) for run in pairs(tmp_path, seeds=2)]
     for run in runs[:3]:
         run.summary["headline"]["value"] = None
-    assert len(compare(runs, "gelu").all) == 1
+    assert len(compare_runs(runs, "gelu").all) == 1
 
 
 def test_the_runs_are_described_by_size_and_text(tmp_path):
@@ -180,7 +184,7 @@ def test_a_checkpoint_has_estimates_over_finetuning_seeds_and_no_test(tmp_path):
         for parent, rate, score in ((gelu, None, 0.8), (raf, 1e-6, 0.7 - seed / 100), (raf, 1e-2, 0.5)):
             result = {"score": score, "selection": score, "settings": {"activation_lr": rate}}
             runs.append(fake_runs.finetune(tmp_path, parent, "sst2", seed, stand_in=False, **result))
-    family = compare(runs, "gelu", ["activation_lr"])
+    family = compare_runs(runs, "gelu", ["activation_lr"])
     estimate = "On sst2, raf at activation_lr=1e-06 minus gelu is −12.5 [−14.5, −10.5] points (6 fine-tuning seeds)."
     assert findings(family) == {"bert-nano": [estimate, ONE_CHECKPOINT]}
     assert [c.difference.is_significant for c in family.checkpoint_estimates.values()] == [False]
@@ -190,7 +194,7 @@ def test_a_larger_model_gets_its_size_in_the_place_of_a_verdict(tmp_path):
     runs = pairs(tmp_path, layers=1)
     for run in runs[6:]:
         run.info["model"]["parameters"] = 434_816 * 5 // 4
-    family = compare(runs, "gelu")
+    family = compare_runs(runs, "gelu")
     reason = "the model with raf has 25.0% more parameters than the one with gelu"
     table, claim = verdicts_table(family, [], 0, {}), claim_text(Claim(text="RAF wins.", activation="raf"), family)
     assert (table.rows[0].values["verdict"], claim.verdict) == ("no verdict", "cannot be judged")

@@ -8,7 +8,7 @@ from itertools import product
 import pytest
 
 from actbench.analysis.claims import Claim
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.cli.runs import list_
 from actbench.report.claims import claim_text
 from actbench.report.findings import findings
@@ -54,14 +54,14 @@ def test_a_constant_answer_is_marked_wherever_its_score_is_shown(runs, report):
     assert re.search(r"gelu +50.0 +50.0 +50.0", screen) and re.search(r"silu +50.0† +50.0 +50.0†", screen)
     assert "cola†" in screen and "rte†" not in screen and screen.count("†: one run or more") == 2
     assert r"50.0$^\dagger$" in (folder / "tables/tasks-glue-300.tex").read_text("utf-8")
-    (scores,) = (table for table in result_tables(compare(runs, "gelu")) if table.name == "finetuning")
+    (scores,) = (table for table in result_tables(compare_runs(runs, "gelu")) if table.name == "finetuning")
     assert [row.values["activation"] for row in scores.rows if "50.00†" in row.cells] == ["silu"]
     assert "the same answer" in scores.to_text()
     assert _summary(runs[4:6]) == "2 runs finished, 1 with a constant answer" and "constant" not in _summary(runs[1:2])
 
 
 def test_the_tables_of_runs_and_of_differences_mark_a_constant_answer(runs):
-    tables = {table.name: table for table in [*result_tables(compare(runs, "gelu")), runs_table(runs, "gelu")]}
+    tables = {table.name: table for table in [*result_tables(compare_runs(runs, "gelu")), runs_table(runs, "gelu")]}
     for name in ("runs", "finetuning-differences"):
         (marked,) = (" ".join(row.cells) for row in tables[name].rows if "†" in "".join(row.cells))
         assert "silu" in marked and "cola" in marked and "the same answer" in tables[name].to_text()
@@ -72,7 +72,7 @@ def test_the_table_of_one_pretrained_model_marks_a_constant_answer_and_its_mean(
     for parent, task, seed in product(runs[:2], ("cola", "rte"), range(2)):
         runs.append(fake_runs.finetune(tmp_path, parent, task, seed, stand_in=False))
         runs[-1].summary["constant_answer"] = {"dev": (parent.activation, task) == ("silu", "cola")}
-    rows = one_pretraining_table(compare(runs, "gelu")).rows
+    rows = one_pretraining_table(compare_runs(runs, "gelu")).rows
     assert [row.cells[1:3] for row in rows if "†" in "".join(row.cells)] == [("cola", "silu"), ("mean of 2", "silu")]
 
 
@@ -123,7 +123,7 @@ def test_a_trial_on_few_items_leaves_the_mean_of_the_whole_evaluation(tmp_path):
     for task, items, score in (*trials, ("piqa", 180, 0.5), ("sciq", 100, 0.7)):
         runs.append(fake_runs.zero_shot(tmp_path, parent, task, score, items=items))
         runs[-1].info["data"] |= {"hash": f"{task}{items}", "subset": items < 180}
-    whole, trial = suite_tables(compare(runs, "gelu"))
+    whole, trial = suite_tables(compare_runs(runs, "gelu"))
     assert whole.rows[0].cells == ("gelu", "50.0", "70.0", "60.0") and "only 3 items" in trial.title
 
 
@@ -140,14 +140,14 @@ def test_a_claim_and_a_mean_over_tasks_say_that_an_answer_is_constant(tmp_path):
         cola.summary["constant_answer"] = {"dev": activation == "silu"}
         runs += [parent, cola, rte]
     claim = Claim(text="SiLU is better.", activation="silu", task="glue")
-    family = compare(runs, "gelu", claim_of=claim.is_about)
+    family = compare_runs(runs, "gelu", claim_of=claim.is_about)
     assert "the same answer" in claim_text(claim, family).meaning
     assert "With silu, one run or more" in " ".join(tasks_table(family).notes)
 
 
 def test_a_gate_with_its_baselines_very_losses_is_said_never_to_reach_its_bound(tmp_path):
     losses = {"swiglu": [5.0, 5.1], "bounded_swiglu": [5.0, 5.1], "situ_glu": [5.1, 5.0]}
-    family = compare(fake_runs.over_seeds(tmp_path, losses, layers=1, steps=20), "swiglu")
+    family = compare_runs(fake_runs.over_seeds(tmp_path, losses, layers=1, steps=20), "swiglu")
     for sentences in (verdicts_table(family, [], 0, {}).notes, *findings(family).values()):
         assert [sentence.split()[0] for sentence in sentences if "never reached" in sentence] == ["bounded_swiglu"]
 
@@ -156,5 +156,5 @@ def test_a_report_says_what_a_decoders_tokenizer_drops(tmp_path):
     parent, runs = fake_runs.pretrain(tmp_path, layers=1, steps=20, family="gpt"), []
     for task in ("piqa", "sciq"):
         runs.append(fake_runs.zero_shot(tmp_path, parent, task, 0.5, bits_per_byte=2.0, tokenizer_drops=["case"]))
-    tables = {table.name: table for table in result_tables(compare([parent, *runs], "gelu"))}
+    tables = {table.name: table for table in result_tables(compare_runs([parent, *runs], "gelu"))}
     assert "tasks-bits-per-byte" not in tables and "drops case, so it has no bits" in str(tables["zero-shot"].notes)

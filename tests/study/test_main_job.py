@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.cli.study import _print_outcome
 from actbench.report.evidence import our_evidence
 from actbench.report.figures.evidence import YOURS, plot_evidence
@@ -128,7 +128,7 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
 def test_the_report_opens_with_the_figure_and_the_readers_runs_in_it(job, tmp_path):
     page = (job.report / "report.html").read_text("utf-8")
     assert page.index("Your runs beside ours") < page.index("Claim: RAF")
-    family = compare(job.graph.finished(), job.graph.study.all_baselines)
+    family = compare_runs(job.graph.finished(), job.graph.study.all_baselines)
     for name, comparisons in {"ours": (), "yours": family.pretraining}.items():
         plot_evidence(our_evidence(), comparisons, tmp_path / f"{name}.svg")
     ours, yours = ((tmp_path / f"{name}.svg").read_text().count(f"fill: {YOURS}") for name in ("ours", "yours"))

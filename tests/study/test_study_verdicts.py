@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from actbench.analysis.claims import Claim, judge
-from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.comparisons import PlannedComparison, compare_runs
 from actbench.report.claims import claim_text
 from actbench.report.page import StudyText, write_report
 from actbench.study import load_study
@@ -56,24 +56,24 @@ def test_a_claim_is_judged_against_its_rival(tmp_path):
     losses = {"gelu": [5.0] * 6, "swiglu": [4.8] * 6, "raf": [4.9 + noise for noise in fake_runs.NOISE[:6]]}
     runs = fake_runs.over_seeds(tmp_path, losses)
     stated = [PlannedComparison(activation="raf", against="swiglu")]
-    family = compare(runs, "gelu", stated=stated)
+    family = compare_runs(runs, "gelu", stated=stated)
     claims = [Claim(text="RAF wins.", activation="raf", against=rival) for rival in (None, "gelu", "swiglu")]
     assert [judge(claim, family)[0] for claim in claims] == ["supported", "supported", "refuted"]
-    without_rival = compare([run for run in runs if run.activation != "swiglu"], "gelu", stated=stated)
+    without_rival = compare_runs([run for run in runs if run.activation != "swiglu"], "gelu", stated=stated)
     verdict, (finding,) = judge(claims[-1], without_rival)
     assert verdict == "cannot be judged" and "no finished run with swiglu" in finding.why
 
 
 def test_a_card_says_that_not_supported_means_inconclusive(tmp_path):
     losses = {"gelu": [5.0] * 6, "raf": [4.9, 5.1] * 3}
-    family = compare(fake_runs.over_seeds(tmp_path, losses), "gelu")
+    family = compare_runs(fake_runs.over_seeds(tmp_path, losses), "gelu")
     card = claim_text(Claim(text="RAF wins.", activation="raf"), family)
     assert card.verdict == "not supported" and card.word == "inconclusive"
     assert "nats. Measured at 434,856 parameters after 200 steps (1.9 tokens a parameter)." in card.brief
     tuned = [fake_runs.finetune(tmp_path, run, "cola") for cohort in family.cohorts for run in cohort.runs]
-    on_task = claim_text(Claim(text="RAF wins.", activation="raf", task="cola"), compare(tuned, "gelu"))
+    on_task = claim_text(Claim(text="RAF wins.", activation="raf", task="cola"), compare_runs(tuned, "gelu"))
     assert "Measured at 434,856 parameters after 200 steps (1.9 tokens a parameter)." in on_task.brief
-    very_short = compare(fake_runs.over_seeds(tmp_path / "short", losses, steps=4), "gelu")
+    very_short = compare_runs(fake_runs.over_seeds(tmp_path / "short", losses, steps=4), "gelu")
     assert "(0.038 tokens a parameter)." in claim_text(Claim(text="RAF wins.", activation="raf"), very_short).brief
 
 

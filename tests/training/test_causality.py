@@ -6,7 +6,7 @@ from torch import nn
 
 from actbench import try_activations
 from actbench.activations.custom.check import check
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.leaks import discredited
 from actbench.errors import Leaked
 from actbench.report.caveats import caveats
@@ -126,7 +126,7 @@ def test_one_seed_that_leaks_discredits_the_others(recipe, unchecked, monkeypatc
     runs = list_runs(recipe.parent / "runs")
     assert {run.id for run in runs} - discredited(runs) == {baseline.id}
     assert any("Shift gets no verdict" in caveat for caveat in caveats(runs, "gelu"))
-    assert [variant.label for variant in compare(runs, "gelu").cohorts[0].variants] == ["gelu"]
+    assert [variant.label for variant in compare_runs(runs, "gelu").cohorts[0].variants] == ["gelu"]
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from datasets import Dataset
 
 from actbench.analysis.aggregates import how_counted, mean_over_tasks, over_tasks
 from actbench.analysis.cohorts import cohorts
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.curves import curves_over_training
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
@@ -76,7 +76,7 @@ def test_protocols_are_never_compared_and_a_report_says_which_score_chose_the_ep
         for task in ("qnli", "rte"):
             runs.append(fake_runs.finetune(tmp_path, parent, task, score=score))
             runs.append(fake_runs.finetune(tmp_path, parent, task, score=0.8, settings={"protocol": "official"}))
-    means = {(mean.model, mean.label): mean.mean.mean for mean in over_tasks(compare(runs, "gelu").finetuning)}
+    means = {(mean.model, mean.label): mean.mean.mean for mean in over_tasks(compare_runs(runs, "gelu").finetuning)}
     assert means["bert-nano (protocol raft)", "raf"] == pytest.approx(72)
     assert means["bert-nano (protocol official)", "raf"] == pytest.approx(80)
     assert "(protocol official)" in " ".join(caveats(runs, "gelu"))

@@ -94,7 +94,7 @@ def test_a_share_of_the_training_sequences_echoes_and_no_held_out_one(tiny_recip
     assert not torch.equal(batch["targets"][is_pair], plain_batch["targets"][is_pair])
     torch.testing.assert_close(list(echoing.validation_batches()), list(plain.validation_batches()))
 
-    echoing.stream.take_part(1, 2)  # as the second of two processes
+    echoing.stream.shard(1, 2)  # as the second of two processes
     torch.testing.assert_close(echoing.stream.batch(5), {name: rows[200:] for name, rows in batch.items()})
 
 

@@ -6,7 +6,7 @@ import shutil
 import pytest
 import torch
 
-from actbench.analysis.two_runs import compare
+from actbench.analysis.two_runs import side_by_side
 from actbench.evaluation.load import load
 from actbench.messages import sent_to
 from actbench.nn.build import build
@@ -64,7 +64,7 @@ def test_runs_that_continue_one_parent_with_different_activations_are_a_pair(dec
     path = tiny_recipe("gpt", budget={"steps": 1})
     recipes = (warm_start_recipe(path, changes, decoder) for changes in ([], ["model.activation.name=relu"]))
     runs = [pretrain(plan(recipe, tmp_path / "runs"), resume=False) for recipe in recipes]
-    assert compare(*runs)["why"] == "a pair: they differ in the activation alone"
+    assert side_by_side(*runs)["why"] == "a pair: they differ in the activation alone"
 
 
 def test_a_further_trained_run_is_archived_with_its_parent_and_measured_without_it(decoder, tiny_recipe, tmp_path):

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from actbench.activations.base import UNSCALED, Scale
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.statistics import corrected, paired_difference
 from actbench.analysis.trials import Failures
 from actbench.trial.request import Trial
@@ -41,7 +41,7 @@ def result(tmp_path_factory):
     for i, setting in enumerate(SETTINGS):
         losses = {"gelu": [4.0], "silu": [4.1]}
         runs = fake_runs.over_seeds(tmp_path_factory.mktemp("runs"), losses, parameters=434_816 * 4**i)
-        _, of_setting[setting] = compare(runs, "gelu").pretraining
+        _, of_setting[setting] = compare_runs(runs, "gelu").pretraining
 
     def make(written, matched, setting=SETTINGS[0]):
         silu = of_setting[setting]
@@ -313,7 +313,7 @@ def test_advice_names_its_steps_and_their_limit(result, thorough):
 
 
 def test_a_gain_lasts_only_if_it_was_there_at_two_lengths(result, tmp_path):
-    (short,) = compare([fake_runs.pretrain(tmp_path, "silu", steps=20)], "silu").pretraining
+    (short,) = compare_runs([fake_runs.pretrain(tmp_path, "silu", steps=20)], "silu").pretraining
     ahead, behind = (result(difference(mean), difference(mean)) for mean in (-0.02, 0.02))
     for first, words in ((ahead, "nats that lasts from 20 to 200 steps"), (behind, "nats after 200 steps")):
         assert words in after_long_runs(replace(first, variant=short.variant), ahead, "gelu", COMMANDS)

@@ -13,7 +13,7 @@ import pytest
 
 from actbench import try_activations
 from actbench.activations.notation import split_activations
-from actbench.analysis.comparisons import compare
+from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
 from actbench.report.page import write_report
@@ -238,9 +238,9 @@ def test_several_passes_over_the_text_are_announced(tiny_recipe, monkeypatch):
 
 def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_path):
     runs = [fake_runs.pretrain(tmp_path, options={"approximate": "tanh"}), fake_runs.pretrain(tmp_path, "relu")]
-    assert [each.is_baseline for each in compare(runs, "gelu").pretraining] == [True, False]
+    assert [each.is_baseline for each in compare_runs(runs, "gelu").pretraining] == [True, False]
     runs.append(fake_runs.pretrain(tmp_path, "gelu", finished=False))
-    assert [each.partner for each in compare(runs, "gelu").pretraining] == [None, None]
+    assert [each.partner for each in compare_runs(runs, "gelu").pretraining] == [None, None]
     assert "no finished run with gelu" in refusal(speedups, runs, "gelu")
 
 

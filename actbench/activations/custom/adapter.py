@@ -64,7 +64,7 @@ _WRAPPED: dict[tuple[int, str], tuple[Any, type[Activation]]] = {}
 class Plain(Activation):
     """The base class of activations that wrap a plain module or function."""
 
-    _wraps_plain_code: ClassVar[bool] = True  # for `is_plain`, which cannot import this class
+    _wraps_plain_code: ClassVar[bool] = True  # for `is_wrapped_module`, which cannot import this class
     call: ClassVar[Callable[..., Tensor]]  # the user's function, as a method
     arguments: ClassVar[Layout] = staticmethod(MATRIX)
     noisy: ClassVar[bool] = False  # draws random numbers in training

@@ -19,7 +19,7 @@ from actbench.activations import registry
 from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block, with_required_index
 from actbench.activations.base import Activation
 from actbench.activations.constructor import is_gated, suitable_width
-from actbench.activations.custom.blocks.blueprint import Blueprint
+from actbench.activations.custom.blocks.blueprint import BlockFactory
 from actbench.activations.custom.blocks.hints import why_not_comparable
 from actbench.activations.custom.check_subject import Finding, Status, Subject, gradients_of, leaves_of, within
 from actbench.activations.custom.faults import (
@@ -111,7 +111,7 @@ def check_for_comparison(name: str, options: Mapping[str, Any], as_typed: str) -
 
 
 def _block_verdict(subject: Subject) -> Verdict:
-    blueprint = Blueprint(subject.cls, subject.options, suitable_width(subject.cls, subject.options, 64))
+    blueprint = BlockFactory(subject.cls, subject.options, suitable_width(subject.cls, subject.options, 64))
     if reason := why_not_comparable(blueprint):
         return Verdict("block", "fail", f"it {reason}")
     return Verdict("block", "note", "the curve, range and gradient of a whole block are not checked")

@@ -6,7 +6,14 @@ import inspect
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.arguments import AS_RELEASED, Surroundings, for_constructor, is_block, is_plain, with_width
+from actbench.activations.arguments import (
+    AS_RELEASED,
+    BlockContext,
+    for_constructor,
+    is_block,
+    is_wrapped_module,
+    with_width,
+)
 from actbench.activations.context import seeded, widen
 from actbench.activations.custom.blocks.sizing import sized_arguments
 from actbench.activations.custom.execution import constants_to_fp32, file_sets_dtype, working_folder
@@ -18,7 +25,7 @@ if TYPE_CHECKING:
 
 
 def construct_custom(
-    cls: type[Activation], options: Mapping[str, Any], width: int | None, model: Surroundings | None = None
+    cls: type[Activation], options: Mapping[str, Any], width: int | None, model: BlockContext | None = None
 ) -> Activation:
     """Builds the activation with coefficients and buffers in at least fp32: in bf16, small updates would be lost.
 
@@ -30,7 +37,7 @@ def construct_custom(
 
 
 def construct_as_written(
-    cls: Any, options: Mapping[str, Any], width: int | None, model: Surroundings | None = None
+    cls: Any, options: Mapping[str, Any], width: int | None, model: BlockContext | None = None
 ) -> tuple[Activation, set[str]]:
     """Builds the activation in the dtypes that its code names. Also returns the torch settings that it changed.
 
@@ -38,8 +45,8 @@ def construct_as_written(
     """
     from actbench.activations.custom.cpu_only import CpuOnly  # it imports torch, which `--help` does not
 
-    variant = cls.for_options(options) if is_plain(cls) else cls
-    model = model or Surroundings()
+    variant = cls.for_options(options) if is_wrapped_module(cls) else cls
+    model = model or BlockContext()
     if not is_block(options):
         arguments = with_width(cls, options, width)
     elif width is None:
@@ -52,7 +59,7 @@ def construct_as_written(
         activation = _initialised_block(variant, arguments) if is_block(options) else variant(**arguments)
     if cpu_only.was_asked_for_gpu:
         activation.cpu()  # a module that chooses its kernel by device learns of the move here
-    if is_plain(cls) and "forward" in vars(activation):
+    if is_wrapped_module(cls) and "forward" in vars(activation):
         _adopt_chosen_forward(activation)
     if DTYPE in changed_settings or file_sets_dtype(cls):
         for module in activation.float().modules():  # `float` casts only parameters and buffers

@@ -8,7 +8,7 @@ from typing import Any
 
 from torch import Tensor, nn
 
-from actbench.activations.arguments import Surroundings, parameters_of
+from actbench.activations.arguments import BlockContext, parameters_of
 from actbench.activations.context import on_cpu
 from actbench.activations.custom.blocks.arguments import block_arguments
 from actbench.activations.custom.isolation import isolated, silenced
@@ -22,7 +22,7 @@ def is_factory(function: Any) -> bool:
         return False
     with contextlib.suppress(Exception), silenced(), on_cpu(), isolated():  # a user's own code may raise anything
         required = {each.name: SIZE for each in parameters_of(function) if each.default is each.empty}
-        return isinstance(function(**required | block_arguments(function, {}, SIZE, Surroundings())), nn.Module)
+        return isinstance(function(**required | block_arguments(function, {}, SIZE, BlockContext())), nn.Module)
     return False
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.arguments import BLOCK, is_block, is_plain
+from actbench.activations.arguments import BLOCK, is_block, is_wrapped_module
 from actbench.activations.constructor import is_gated
 from actbench.activations.context import seeded, widen
 from actbench.activations.custom.construction import construct_as_written
@@ -70,9 +70,9 @@ def smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) ->
     if y.dtype != x.dtype:
         raise ValueError(f"{name} turns dtype {x.dtype} into {y.dtype}; {rule}")
     if is_block(options):
-        if not tables_of(activation):
+        if not matrix_parameters(activation):
             raise ValueError(f"{name} has no matrix, so it is no whole block: leave out --block or {BLOCK}")
-    elif is_plain(cls) and _mixes_two_rows(activation, width):
+    elif is_wrapped_module(cls) and _mixes_two_rows(activation, width):
         raise ValueError(f"{name} {MIXES_TOKENS}")
 
     if y.requires_grad:
@@ -85,7 +85,7 @@ def smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) ->
         raise ValueError(f"{name} makes {min(changed_keys)} when it is called, {TOO_LATE}")
 
 
-def tables_of(module: nn.Module) -> dict[str, nn.Parameter]:
+def matrix_parameters(module: nn.Module) -> dict[str, nn.Parameter]:
     """The parameters with two or more axes, by name. A gain of shape (1, 1, D) is not among them."""
     return {name: value for name, value in module.named_parameters() if sum(size > 1 for size in value.shape) > 1}
 
@@ -94,7 +94,7 @@ def perturbed(activation: Activation) -> Activation:
     """Moves its parameters off their start, as training will. A part that starts at zero would hide what it does."""
     import torch
 
-    tables = tables_of(activation)
+    tables = matrix_parameters(activation)
     with torch.no_grad(), seeded():
         for name, parameter in activation.named_parameters():
             if parameter.is_floating_point() and name in tables:

@@ -13,7 +13,7 @@ from torch import nn
 from actbench.activations.swapping.inline import lines_to_change
 from actbench.activations.swapping.slots import (
     PEFT_COPY,
-    Matrix,
+    LinearShape,
     Slot,
     block_matrices,
     block_width,
@@ -129,7 +129,7 @@ def _is_named_block(name: str, module: nn.Module) -> bool:
     return bool(BLOCK_NAME.search(attribute) or BLOCK_NAME.search(type(module).__name__))
 
 
-def _is_simple(module: nn.Module, matrices: Sequence[Matrix]) -> bool:
+def _is_simple(module: nn.Module, matrices: Sequence[LinearShape]) -> bool:
     """Whether it has a block's matrices alone, without a convolution, and is no bottleneck as an adapter is."""
     if any(isinstance(child, nn.Conv1d | nn.Conv2d) for child in module.children()):
         return False

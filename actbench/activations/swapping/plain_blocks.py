@@ -107,8 +107,8 @@ def _layers(slot: Slot) -> list[nn.Module]:
     layers = [part for part in block.children() if matrix_of(part)]
     others = [part for part in block.children() if part not in layers and part is not slot.get()]
     has_other_parts = any(list(part.parameters()) or getattr(part, "p", 0) for part in others)  # p is a dropout's rate
-    is_ordinary = all(dict(layer.named_parameters()).keys() - {"bias"} == {"weight"} for layer in layers)
-    if name and layers and is_ordinary and not has_other_parts and not list(block.parameters(recurse=False)):
+    is_dense_cpu_tensor = all(dict(layer.named_parameters()).keys() - {"bias"} == {"weight"} for layer in layers)
+    if name and layers and is_dense_cpu_tensor and not has_other_parts and not list(block.parameters(recurse=False)):
         with contextlib.suppress(Exception):  # it may need further arguments
             return _observed(slot, layers)
     message = f"{name or 'the model'} is more than a gate, a value and a way back, or cannot be called on its own"

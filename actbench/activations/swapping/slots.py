@@ -30,7 +30,7 @@ NAMES_SHOWN = 3
 PEFT_COPY = re.compile(r"(^|\.)(original_module|modules_to_save\.[^.]+)")
 
 
-class Matrix(NamedTuple):
+class LinearShape(NamedTuple):
     """The widths that a linear layer maps from and to."""
 
     inputs: int
@@ -46,7 +46,7 @@ class Slot:
     attribute: str
     width: int | None = None
     is_gated: bool = False  # the block has a second projection to F, by which it multiplies the activation's output
-    matrices: tuple[Matrix, ...] = ()  # the block's, in their order
+    matrices: tuple[LinearShape, ...] = ()  # the block's, in their order
 
     def get(self) -> Any:
         """The module or function that is there now."""
@@ -202,7 +202,7 @@ def on_cpu_in_fp64(function: Any) -> Function:
 
 def _activations(
     model: nn.Module, parent: nn.Module, children: dict[str, nn.Module], following: Sequence[nn.Module]
-) -> Iterator[tuple[str, int | None, bool, tuple[Matrix, ...]]]:
+) -> Iterator[tuple[str, int | None, bool, tuple[LinearShape, ...]]]:
     """Yields the path to each activation that `parent` calls, and the fields of a Slot that describe its block."""
     matrices = _matrices(children.values())
     if len(matrices) == 1 and following:  # in BERT, the way back is in the next module
@@ -260,23 +260,23 @@ def _is_activation(function: Any, width: int | None) -> bool:
     return False
 
 
-def _matrices(modules: Iterable[nn.Module]) -> list[Matrix]:
+def _matrices(modules: Iterable[nn.Module]) -> list[LinearShape]:
     """The linear layers among these modules."""
     return [matrix for module in modules if (matrix := matrix_of(module))]
 
 
-def matrix_of(module: nn.Module) -> Matrix | None:
+def matrix_of(module: nn.Module) -> LinearShape | None:
     """The widths of a linear layer; None for any other module. One that does not state them is tried."""
     for names in (("in_features", "out_features"), ("nx", "nf")):  # as torch's layer has them, and GPT-2's
         if all(hasattr(module, name) for name in names):
-            return Matrix(*(getattr(module, name) for name in names))
+            return LinearShape(*(getattr(module, name) for name in names))
     weights = [weight for weight in module.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
     if len(weights) != 1 or weights[0].ndim != 2 or list(module.children()) or isinstance(module, nn.Embedding):
         return None
     rows, columns = weights[0].shape
     if 1 in (rows, columns):  # a scale for each channel, which broadcasting makes look like a layer
         return None
-    for matrix in (Matrix(columns, rows), Matrix(rows, columns)):
+    for matrix in (LinearShape(columns, rows), LinearShape(rows, columns)):
         with contextlib.suppress(Exception), torch.no_grad():  # most other modules fail on such an input
             if module.forward(weights[0].new_zeros(1, 1, matrix.inputs)).shape == (1, 1, matrix.outputs):
                 return matrix
@@ -287,13 +287,13 @@ def _count_matrices(module: nn.Module) -> int:
     return sum(not is_lazy(parameter) and parameter.ndim > 1 for parameter in module.parameters())
 
 
-def block_matrices(module: nn.Module) -> list[Matrix]:
+def block_matrices(module: nn.Module) -> list[LinearShape]:
     """The module's matrices, if they lead to another width and back."""
     matrices = _matrices(module.children())
     return matrices if block_width(matrices) else _experts(module)
 
 
-def block_width(matrices: Sequence[Matrix]) -> int | None:
+def block_width(matrices: Sequence[LinearShape]) -> int | None:
     """F, if a matrix from d to F, or to a gate and a value of F each, is followed by one from F to d."""
     widths = []
     for up, down in pairwise(matrices):
@@ -302,24 +302,24 @@ def block_width(matrices: Sequence[Matrix]) -> int | None:
     return max(widths)[1] if widths else None
 
 
-def has_gate(matrices: Sequence[Matrix]) -> bool:
+def has_gate(matrices: Sequence[LinearShape]) -> bool:
     """Whether a block's matrices lead from d to twice as many values as they lead back."""
     width = block_width(matrices)
     if width is None:
         return False
     down = [matrix for matrix in matrices if matrix.inputs == width][-1]
-    up = Matrix(down.outputs, width)
-    if Matrix(down.outputs, 2 * width) in matrices:
+    up = LinearShape(down.outputs, width)
+    if LinearShape(down.outputs, 2 * width) in matrices:
         return True
     if up == down:  # attention may have four more of this shape
         return matrices.count(up) % 4 == 3
     return matrices.count(up) == 2 * matrices.count(down)
 
 
-def _experts(parent: nn.Module) -> list[Matrix]:
+def _experts(parent: nn.Module) -> list[LinearShape]:
     """A block's matrices, if the module has them as parameters of its own, as experts have in a stack (E, ., .)."""
     weights = [weight for weight in parent.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
     stacks = [weight for weight in weights if weight.ndim == 3] or weights  # a stack's biases are (E, .)
-    as_in_linear = [Matrix(weight.shape[-1], weight.shape[-2]) for weight in stacks]
-    transposed = [Matrix(outputs, inputs) for inputs, outputs in as_in_linear]
+    as_in_linear = [LinearShape(weight.shape[-1], weight.shape[-2]) for weight in stacks]
+    transposed = [LinearShape(outputs, inputs) for inputs, outputs in as_in_linear]
     return next(filter(block_width, (as_in_linear, transposed)), [])

@@ -279,7 +279,7 @@ class TrainingStream:
         self.order = order or shuffled(len(sequences), seed)
         self._rows = range(batch_size)
 
-    def take_part(self, part: int, parts: int) -> None:
+    def shard(self, part: int, parts: int) -> None:
         """Restricts each batch to its rows for process number `part` of `parts`, which must divide the batch."""
         n_rows = self.batch_size // parts
         self._rows = range(part * n_rows, (part + 1) * n_rows)

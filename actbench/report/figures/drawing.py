@@ -26,7 +26,7 @@ from matplotlib.style import context
 from matplotlib.ticker import MaxNLocator, NullFormatter
 from numpy.typing import NDArray
 
-from actbench.errors import BadInput, Problem, nearest, plain
+from actbench.errors import BadInput, Problem, nearest, strip_control_chars
 from actbench.report.figures.colours import MUTED
 from actbench.report.spelling import spelled
 from actbench.store.atomic import write_bytes
@@ -101,7 +101,7 @@ def _write(figure: Figure, path: Path) -> None:
         figure.savefig(drawn, format=suffix, metadata=METADATA[suffix])
     content = drawn.getvalue()
     if suffix == "svg":  # a control character of a name would make it unreadable
-        content = plain(content.decode()).encode()
+        content = strip_control_chars(content.decode()).encode()
     write_bytes(path, content)
 
 

@@ -8,7 +8,7 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
 from actbench.analysis.comparisons import Comparison
-from actbench.report.evidence import Evidence
+from actbench.report.evidence import ClaimEvidence
 from actbench.report.figures.drawing import PAGE, save, style
 from actbench.report.numbers import count
 
@@ -21,7 +21,7 @@ NUDGE = 1.12  # the factor between dots of one size, so that their intervals do 
 
 
 @style()
-def plot_evidence(claims: Sequence[Evidence], comparisons: Sequence[Comparison], path: Path) -> None:
+def plot_evidence(claims: Sequence[ClaimEvidence], comparisons: Sequence[Comparison], path: Path) -> None:
     """Draws a panel for each claim. Those of the `comparisons` that test it are drawn as stars."""
     figure = Figure(figsize=(PAGE, 3.3), facecolor="none", layout="constrained")
     panels = figure.subplots(1, len(claims), sharey=True)
@@ -42,7 +42,7 @@ def _key(label: str, marker: str, colour: str, fill: str, size: int = 6) -> Line
     return Line2D([], [], marker=marker, linestyle="", color=colour, markerfacecolor=fill, markersize=size, label=label)
 
 
-def _draw_ours(axes: Axes, claim: Evidence) -> None:
+def _draw_ours(axes: Axes, claim: ClaimEvidence) -> None:
     axes.axhline(0, color=INK, linewidth=1.2)
     x = 0.0
     for model in claim.models:

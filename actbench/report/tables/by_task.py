@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field, replace
 
 from actbench.analysis.aggregates import how_counted
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family, control_finding, results
+from actbench.analysis.comparisons import Comparison, ComparisonSet, control_finding, results
 from actbench.analysis.findings import Finding
 from actbench.analysis.quantities import BETTER
 from actbench.analysis.statistics import Difference, spread
@@ -24,7 +24,7 @@ from actbench.analysis.task_means import Results, seed_means, task_means
 from actbench.messages import CONSTANT
 from actbench.report.caveats import draw_notes
 from actbench.report.findings import no_verdict_notes
-from actbench.report.numbers import Scale, difference_cell, digits_for, fixed, join, plural, value_range
+from actbench.report.numbers import NumberFormat, difference_cell, digits_for, fixed, join, plural, value_range
 from actbench.report.quantities import WORDINGS, control_notes
 from actbench.report.sentences import VERDICT, sentence, verdict_facts
 from actbench.report.spelling import slug, task_title
@@ -54,7 +54,9 @@ class TaskRow:
         return self.finding.question.against if self.finding else None
 
 
-def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequence[TaskRow], scale: Scale) -> Table:
+def task_table(
+    name: str, title: str, headings: Mapping[str, str], rows: Sequence[TaskRow], scale: NumberFormat
+) -> Table:
     """The table of the tasks that have `headings`. A row that lacks one of them has no mean."""
     tasks, show = list(headings), fixed(scale.digits - 1)
 
@@ -74,7 +76,7 @@ def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequenc
     return Table.of(name, title, columns, [_values(row, tasks, digits) for row in rows])
 
 
-def suite_tables(family: Family) -> list[Table]:
+def suite_tables(family: ComparisonSet) -> list[Table]:
     """A table for each model, quantity and suite of tasks. The controls are rows of it."""
     tables = []
     for suite, controls in with_controls(family.suites, family.baseline).items():
@@ -136,7 +138,9 @@ def _row_of(label: str, variant: SuiteVariant, suite: Suite) -> TaskRow:
     return TaskRow(label, variant.results, runs=variant.ids, marks=marks)
 
 
-def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison], family: Family) -> list[TaskRow]:
+def _rows(
+    suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison], family: ComparisonSet
+) -> list[TaskRow]:
     """The baseline, the other activations, and then the controls."""
     usual = {comparison.variant.label: comparison for comparison in comparisons if not comparison.stated}
     baseline, rows = None, []
@@ -209,7 +213,7 @@ def _on_cut_items(suite: Suite) -> Iterator[str]:
         yield f"Items that were cut to fit the model's context: {join(counts)}."
 
 
-def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], family: Family) -> Iterator[str]:
+def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], family: ComparisonSet) -> Iterator[str]:
     """Says what each row is compared with, and gives the differences of the study's further pairs."""
     differences = [row.difference for row in rows if row.difference]
     if differences:

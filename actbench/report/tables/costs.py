@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.labels import label
 from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups, losses_at_equal_time
 from actbench.errors import BadInput
@@ -41,7 +41,7 @@ UNBOUNDED = (
 )
 
 
-def cost_table(family: Family) -> Table:
+def cost_table(family: ComparisonSet) -> Table:
     """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
     rows = []
     for cohort, comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort).items():

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 
 from actbench.analysis import aggregates
-from actbench.analysis.comparisons import Comparison, Family, compare_finetuning_seeds
+from actbench.analysis.comparisons import Comparison, ComparisonSet, compare_finetuning_seeds
 from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS, Difference, Spread, minimum_detectable, seeds_needed
 from actbench.messages import ON_CONSTANT
 from actbench.report.findings import no_verdict_notes
@@ -63,7 +63,7 @@ OVER_TASKS = (
 )
 
 
-def result_tables(family: Family, difference: float | None = None, power: float = 0.8) -> list[Table]:
+def result_tables(family: ComparisonSet, difference: float | None = None, power: float = 0.8) -> list[Table]:
     """All non-empty result tables, each followed by its details. `difference` and `power` go to `seeds_table`."""
     tables = []
     for _, of_kind in tables_by_kind(family, difference, power):
@@ -73,7 +73,7 @@ def result_tables(family: Family, difference: float | None = None, power: float 
 
 
 def tables_by_kind(
-    family: Family, difference: float | None = None, power: float = 0.8
+    family: ComparisonSet, difference: float | None = None, power: float = 0.8
 ) -> Iterator[tuple[Sequence[Comparison], list[Table]]]:
     """Yields the comparisons and tables of each kind of result, pre-training first. Tables may have no rows."""
     of_finetuning = [one_pretraining_table(family), grid_table(family), tasks_table(family)]
@@ -88,7 +88,7 @@ def tables_by_kind(
         yield comparisons, [results, differences, seeds_table(comparisons, difference, power), *others]
 
 
-def differences_table(family: Family, comparisons: Sequence[Comparison], results: Table) -> Table:
+def differences_table(family: ComparisonSet, comparisons: Sequence[Comparison], results: Table) -> Table:
     """A row for each paired difference to the baseline; it is named after the table of these `results`."""
     columns = _name_columns(comparisons)
     result = {"pretraining": "validation loss", "evaluation": "loss"}.get(results.name, "score")
@@ -98,7 +98,7 @@ def differences_table(family: Family, comparisons: Sequence[Comparison], results
     return _differences(f"{results.name}-differences", title, columns, map(_difference_row, compared), compared)
 
 
-def stated_differences(family: Family) -> Table:
+def stated_differences(family: ComparisonSet) -> Table:
     """A row for each model, task and text of the comparisons that a study states, or a row saying why not."""
     rows: list[dict[str, object]] = []
     compared: list[Comparison] = []
@@ -113,7 +113,7 @@ def stated_differences(family: Family) -> Table:
     return _differences("stated-differences", title, columns, rows, compared)
 
 
-def further_differences(family: Family) -> Table:
+def further_differences(family: ComparisonSet) -> Table:
     """A row for each pair's difference in the mean loss over texts, bits per byte, and the analyses."""
     rows = []
     for comparison in family.further:
@@ -129,7 +129,7 @@ def further_differences(family: Family) -> Table:
     return Table.of("further-differences", title, names + tests, rows, notes, detail=True)
 
 
-def one_pretraining_table(family: Family) -> Table:
+def one_pretraining_table(family: ComparisonSet) -> Table:
     """A row for each comparison on a task, and each mean over tasks, of models with a single pre-training seed."""
     comparisons = compare_finetuning_seeds(family)
     tuned = [comparison for comparison in comparisons if comparison.cohort.measure == "finetune"]
@@ -173,7 +173,7 @@ def one_pretraining_table(family: Family) -> Table:
     return Table.of("one-pretraining", title, columns, rows, notes)
 
 
-def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
+def tasks_table(family: ComparisonSet, *, zero_shot: bool = False) -> Table:
     """A row for each activation and suite with several tasks: interquartile mean, P of improvement, mean."""
     comparisons = family.zero_shot if zero_shot else family.finetuning
     variants = aggregates.over_tasks(comparisons)

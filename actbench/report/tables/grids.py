@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from statistics import fmean
 
 from actbench.analysis.cohorts import Cohort, cohorts, setup
-from actbench.analysis.comparisons import Family
+from actbench.analysis.comparisons import ComparisonSet
 from actbench.analysis.tuning import RATE
 from actbench.report.numbers import LOSS, SCORE, fixed, join, value_range
 from actbench.report.tables.scores import ACTIVATION, MODEL, TASK, row_of
@@ -100,7 +100,7 @@ def _best_is_at_edge(runs: Sequence[Run], key: str) -> bool:
     return len(numbers) > 1 and values[0] in (min(numbers), max(numbers))
 
 
-def grid_table(family: Family) -> Table:
+def grid_table(family: ComparisonSet) -> Table:
     """A row for each activation, model and task with a grid of settings: how many points, the best, and its score."""
     rows = []
     for comparison in family.finetuning:

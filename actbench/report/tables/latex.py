@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from pylatexenc.latexencode import unicode_to_latex
 
-from actbench.errors import plain
+from actbench.errors import strip_control_chars
 from actbench.report.numbers import NOTHING, Bold
 from actbench.report.spelling import spelled
 from actbench.report.tables.layout import Cells, Panel, Row, headed_once, panels
@@ -119,7 +119,7 @@ def _with_caption(name: str, title: str, blocks: list[Block], notes: Sequence[st
 
 def latex(text: str) -> str:
     """Escapes text for LaTeX and puts it on one line."""
-    text = unicodedata.normalize("NFC", plain(" ".join(text.split())))
+    text = unicodedata.normalize("NFC", strip_control_chars(" ".join(text.split())))
     text = re.sub(r'(?<![^\s(\[])"', "``", text)  # an opening quotation mark
     escaped = "-{}-".join("".join(map(_escaped, part)) for part in text.split("--"))  # LaTeX would set a dash
     return re.sub(r"(?<![\w-])d\\_z(?![\w\\])", "$d_z$", escaped)  # the effect size

@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from itertools import zip_longest
 from typing import NamedTuple
 
-from actbench.errors import plain
+from actbench.errors import strip_control_chars
 
 GAP = "  "  # between columns
 INDENT = "  "  # of rows beneath a heading
@@ -67,7 +67,7 @@ def headed_once(rows: Iterable[Row]) -> Iterator[Row]:
 
 def panels(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[bool] = ()) -> list[Panel]:
     """Returns the table in one or more panels, in which no line has more than `width` characters."""
-    clean = cache(lambda cell: plain(" ".join(cell.split())))  # most cells of a long table repeat
+    clean = cache(lambda cell: strip_control_chars(" ".join(cell.split())))  # most cells of a long table repeat
     lines = [list(map(clean, cells)) for cells in (headers, *rows)]
     numeric = list(numeric) or [False] * len(headers)
     columns = []
@@ -99,7 +99,7 @@ def aligned(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence
 def bullets(sentences: Iterable[str], width: int) -> Iterator[str]:
     """The lines of a list, as beneath a table."""
     for sentence in sentences:
-        yield from wrapped(f"- {plain(' '.join(sentence.split()))}", width, INDENT)
+        yield from wrapped(f"- {strip_control_chars(' '.join(sentence.split()))}", width, INDENT)
 
 
 def wrapped(text: str, width: int, indent: str = "") -> list[str]:

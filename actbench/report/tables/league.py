@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.verdicts import in_words
 from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import join, p_value
@@ -33,7 +33,7 @@ NOTES = (
 )
 
 
-def league_table(family: Family, keys: Sequence[str]) -> Table:
+def league_table(family: ComparisonSet, keys: Sequence[str]) -> Table:
     """A row for each activation of every model that has many. `keys` are the grid-searched recipe keys."""
     rows: list[dict[str, object]] = []
     missing = []

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from actbench.analysis.cohorts import Cohort, grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.suites import GLUE, GLUE_TASKS, Suite
 from actbench.analysis.verdicts import SIGNIFICANT
 from actbench.report.findings import no_verdict_notes
@@ -25,7 +25,7 @@ NOTE = (
 )
 
 
-def main_table(family: Family, tuned: Collection[str] = ()) -> Table:
+def main_table(family: ComparisonSet, tuned: Collection[str] = ()) -> Table:
     """CSV and JSON have a row for each model and activation. `tuned` are the recipes with a tuned learning rate."""
     by_model = grouped([each for each in family.pretraining if not each.is_first_look], lambda each: each.cohort)
     by_model = {model: rows for model, rows in by_model.items() if len(rows) > 1} or by_model
@@ -71,7 +71,7 @@ def _heading(model: Cohort) -> str:
     return f"{model.name} ({millions(model.parameters)})"
 
 
-def _means_over_tasks(family: Family, model: Cohort) -> dict[Suite, dict[str, Comparison]]:
+def _means_over_tasks(family: ComparisonSet, model: Cohort) -> dict[Suite, dict[str, Comparison]]:
     """For each suite of the model's tasks, the comparison of each activation's score."""
     by_suite = {}
     for suite in family.suites:
@@ -171,7 +171,7 @@ def _is_part_of_glue(suite: Suite) -> bool:
 
 
 def _notes(
-    family: Family, comparisons: Sequence[Comparison], on_tasks: Mapping[Suite, Mapping[str, Comparison]]
+    family: ComparisonSet, comparisons: Sequence[Comparison], on_tasks: Mapping[Suite, Mapping[str, Comparison]]
 ) -> Iterator[str]:
     sentences = [f"Δ of {each.variant.label} is to {each.against}." for each in comparisons if each.against]
     if claimed := [each.variant.label for each in comparisons if family.claim_of(each)]:

@@ -5,7 +5,7 @@ from dataclasses import asdict
 from statistics import fmean
 
 from actbench.analysis.cohorts import Cohort, Variant
-from actbench.analysis.comparisons import Comparison, Family, results
+from actbench.analysis.comparisons import Comparison, ComparisonSet, results
 from actbench.analysis.grids import tuning_mode
 from actbench.analysis.quantities import bits_per_byte, tokenizer_drops
 from actbench.analysis.statistics import Spread, spread
@@ -104,7 +104,7 @@ def recall_accuracy(variant: Variant) -> Spread | None:
     return spread([100 * summary["validation_accuracy"] for summary in variant.summaries])
 
 
-def pretraining_table(family: Family) -> Table:
+def pretraining_table(family: ComparisonSet) -> Table:
     """A row for each activation and model: its size, and its validation loss over seeds."""
     rows = []
     for comparison in family.pretraining:
@@ -144,7 +144,7 @@ def pretraining_table(family: Family) -> Table:
     return Table.of("pretraining", title, columns, rows, [*notes, *_omissions(family, "pretrain")])
 
 
-def validation_sets_table(family: Family) -> Table:
+def validation_sets_table(family: ComparisonSet) -> Table:
     """A row for each activation, model and named validation set: the loss over seeds at the end of training."""
     rows = []
     for comparison in family.pretraining:
@@ -165,7 +165,7 @@ def validation_sets_table(family: Family) -> Table:
     return Table.of("validation-sets", title, columns, rows, detail=True)
 
 
-def finetuning_table(family: Family) -> Table:
+def finetuning_table(family: ComparisonSet) -> Table:
     """A row for each activation, model and task: the headline score over pre-training seeds."""
     rows, trained, notes = [], set(), []
     for comparison in family.finetuning:
@@ -194,7 +194,7 @@ def finetuning_table(family: Family) -> Table:
     return Table.of("finetuning", title, columns, rows, [*notes, *_omissions(family, "finetune")])
 
 
-def transfer_table(family: Family) -> Table:
+def transfer_table(family: ComparisonSet) -> Table:
     """A row for each activation, model, learnt task and test data: the headline score over pre-training seeds."""
     rows, notes = [], list(_omissions(family, "transfer"))
     for comparison in family.transfer:
@@ -223,7 +223,7 @@ def transfer_table(family: Family) -> Table:
     return Table.of("transfer", title, columns, rows, dict.fromkeys(notes))
 
 
-def evaluation_table(family: Family) -> Table:
+def evaluation_table(family: ComparisonSet) -> Table:
     """A row for each activation, model and text: the loss over seeds."""
     rows = []
     for comparison in family.evaluation:
@@ -256,7 +256,7 @@ def lossy_tokenizer_notes(compared: Iterable[Cohort]) -> list[str]:
     return list(dict.fromkeys(notes))
 
 
-def zero_shot_table(family: Family) -> Table:
+def zero_shot_table(family: ComparisonSet) -> Table:
     """A row for each activation, model and task: the headline score over seeds."""
     rows = []
     for comparison in family.zero_shot:
@@ -343,7 +343,7 @@ def _validation_sets(comparison: Comparison) -> dict[str, list[SetLoss]]:
     return sets
 
 
-def _omissions(family: Family, measure: Measure) -> Iterator[str]:
+def _omissions(family: ComparisonSet, measure: Measure) -> Iterator[str]:
     """Notes on a missing baseline, on runs that newer ones replace, and on unfinished runs."""
     for cohort in family.cohorts:
         if cohort.measure != measure:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from actbench.analysis.cohorts import Cohort, grouped
-from actbench.analysis.comparisons import Family
+from actbench.analysis.comparisons import ComparisonSet
 from actbench.config.corpus import Corpus
 from actbench.config.schema import GptSection, Recipe
 from actbench.config.section import Section
@@ -60,7 +60,7 @@ class Default(str):
     """A value that is shown only beside another model's that differs from the default."""
 
 
-def setup_tables(family: Family) -> list[Table]:
+def setup_tables(family: ComparisonSet) -> list[Table]:
     """The table of the models and their pre-training, and that of their fine-tuning. Either may have no rows."""
     models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain" or cohort.from_checkpoint]
     tuned = [cohort for cohort in family.cohorts if cohort.measure == "finetune"]
@@ -73,7 +73,9 @@ def setup_tables(family: Family) -> list[Table]:
     ]
 
 
-def _table(name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run], Settings], family: Family) -> Table:
+def _table(
+    name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run], Settings], family: ComparisonSet
+) -> Table:
     """A row for each setting and a column for each model. CSV and JSON have a row for each model and activation."""
     cells: dict[str, dict[str, str]] = {}  # by setting and model
     exported: list[Row] = []

@@ -13,7 +13,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
-from actbench.errors import BadInput, Problem, nearest, plain
+from actbench.errors import BadInput, Problem, nearest, strip_control_chars
 from actbench.files import csv_cell
 from actbench.report.numbers import NOTHING, Bold, with_equal_digits, with_interval
 from actbench.report.tables.latex import grouped_table, latex_table
@@ -136,7 +136,7 @@ class Table:
         lines = aligned(
             [column.full_title for column in self.columns], (row.cells for row in self.rows), width, numeric
         )
-        title, notes = wrapped(plain(self.title), width), bullets(self.notes, width)
+        title, notes = wrapped(strip_control_chars(self.title), width), bullets(self.notes, width)
         text = _paragraphs(title, notes, lines) if self.notes_first else _paragraphs(title, lines, notes)
         return f"{text}\n{self.followed_by.to_text(width)}" if self.followed_by else text
 
@@ -160,7 +160,7 @@ class Table:
         for row in self.rows:
             lines.append(f"<tr>{''.join(f'<td>{escape(cell)}</td>' for cell in row.cells)}</tr>")
         notes = "".join(f"<li>{escape(note)}</li>" for note in self.notes)
-        return plain("\n".join([*lines, "</table>", f"<ul>{notes}</ul>"]))
+        return strip_control_chars("\n".join([*lines, "</table>", f"<ul>{notes}</ul>"]))
 
     def to_latex(self) -> str:
         """A floating table that fits a page. It needs booktabs, and graphicx for a narrow page."""
@@ -198,7 +198,7 @@ def table_text(path: Path) -> Callable[[Table], str]:
 
 def markdown(text: str) -> str:
     """Escapes text for Markdown and puts it on one line."""
-    return re.sub(r"([\\`*_\[\]<>#|~&$])", r"\\\1", plain(" ".join(text.split())))
+    return re.sub(r"([\\`*_\[\]<>#|~&$])", r"\\\1", strip_control_chars(" ".join(text.split())))
 
 
 def _markdown_cell(cell: str) -> str:

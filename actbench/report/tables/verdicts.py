@@ -5,7 +5,7 @@ from dataclasses import replace
 from itertools import chain
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.exchange import Worth
 from actbench.analysis.suites import Suite
 from actbench.analysis.verdicts import LIMIT
@@ -36,7 +36,7 @@ CORRECTED = (
 MEANS_APART = "The means over tasks are corrected among themselves."
 
 
-def verdict_rows(family: Family) -> Table:
+def verdict_rows(family: ComparisonSet) -> Table:
     """A row for each paired difference, with its verdict."""
     rows = []
     by_cohort = grouped(family.all + family.means, lambda comparison: comparison.cohort)
@@ -69,7 +69,7 @@ def verdict_rows(family: Family) -> Table:
 
 
 def verdicts_table(
-    family: Family,
+    family: ComparisonSet,
     claims: Sequence[ClaimText],
     not_begun: int,
     worth: Mapping[Comparison, Worth],

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import TypedDict
 
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.exchange import ShorterRuns, Worth, worth_of
 from actbench.report.tables.scores import ACTIVATION, MODEL, row_of
 from actbench.report.tables.table import Table, text
@@ -56,7 +56,7 @@ def _percent(ratio: float) -> str:
     return f"{percent:.0f}" if percent >= 1 else f"{percent:.1f}"
 
 
-def worths(family: Family, shorter: ShorterRuns) -> dict[Comparison, Worth]:
+def worths(family: ComparisonSet, shorter: ShorterRuns) -> dict[Comparison, Worth]:
     """The worth of every pre-trained activation whose partner has its shorter runs."""
     by_comparison = {}
     for comparison in family.pretraining:

@@ -11,7 +11,7 @@ from lightning.pytorch import Trainer, callbacks
 from lightning.pytorch.strategies import DDPStrategy, SingleDeviceStrategy
 from torch import nn
 
-from actbench.activations.custom.faults import tables_of
+from actbench.activations.custom.faults import matrix_parameters
 from actbench.config import Recipe
 from actbench.config.schema import ActivationOptimizer, OptimizerSection
 from actbench.data.tokens.batches import TrainingStream
@@ -122,7 +122,7 @@ def _foreign_coefficient(model: nn.Module) -> str | None:
     ours = {module for activation in activations_of(model).values() for module in activation.modules()}
     for path, module in model.named_modules():
         is_norm = "norm" in type(module).__name__.lower()
-        if module in ours or is_norm or list(module.children()) or tables_of(module):
+        if module in ours or is_norm or list(module.children()) or matrix_parameters(module):
             continue
         for name, _ in module.named_parameters():
             return f"{path}.{name}"
@@ -138,7 +138,7 @@ def budget_in_steps(recipe: Recipe) -> int:
 
 def check_loader(loader: Any, recipe: Recipe) -> None:
     """Raises BadInput if the recipe needs all micro-batches of a step beforehand, and the loader cannot give them."""
-    if recipe.looks_ahead and not hasattr(loader, "batch"):
+    if recipe.needs_expert_load_pass and not hasattr(loader, "batch"):
         message = "this loader does not give a step's micro-batches in advance"
         _refuse("model.moe.load_balance_over", message, "set it to micro_batch, or use PretrainingData")
 
@@ -148,7 +148,7 @@ def share_of_batch(stream: TrainingStream, trainer: Trainer) -> None:
     if stream.batch_size % trainer.world_size:
         message = f"{trainer.world_size} processes cannot share a micro-batch of {stream.batch_size} sequences"
         _refuse("batch.sequences", message, f"make it a multiple of {trainer.world_size} times batch.accumulate")
-    stream.take_part(trainer.global_rank, trainer.world_size)
+    stream.shard(trainer.global_rank, trainer.world_size)
 
 
 def check_agreement(trainer: Trainer, recipe: Recipe) -> None:

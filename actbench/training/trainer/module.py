@@ -171,7 +171,7 @@ class TrainingModule(RecipeModule):
         autocast = trainer.precision_plugin.forward_context
         with self._fastest_matmul():
             self.begin_step(trainer.optimizers[0], self.global_step, self._progress, batch, autocast)
-        if self.recipe.looks_ahead:
+        if self.recipe.needs_expert_load_pass:
             numbers = range(first, first + trainer.accumulate_grad_batches)
             batches = [trainer.train_dataloader.batch(number) for number in numbers]
             with autocast(), self._fastest_matmul():

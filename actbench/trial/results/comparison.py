@@ -4,7 +4,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from actbench.analysis.cohorts import Cohort, Variant
-from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, compare_with
+from actbench.analysis.comparisons import (
+    ComparisonSet,
+    PlannedComparison,
+    cohorts_by_result,
+    compare_runs,
+    compare_with,
+)
 from actbench.analysis.exchange import ShorterRuns, worth_of
 from actbench.analysis.findings import Finding
 from actbench.analysis.leaks import discredited
@@ -47,7 +53,7 @@ def trends_over_sizes(trial: Trial, graph: Graph) -> list[SizeTrend]:
     return size_trends(comparisons, is_one_setup=True)
 
 
-def _families(trial: Trial, graph: Graph) -> Iterator[tuple[Setting, Sequence[Scaled], Family]]:
+def _families(trial: Trial, graph: Graph) -> Iterator[tuple[Setting, Sequence[Scaled], ComparisonSet]]:
     """Yields each setting that has a finished run, with its activations and its comparisons."""
     leaking = discredited(graph.known())
     failed = [run for run in graph.known() if run.status == "failed" and (run.folder / "run.json").is_file()]
@@ -58,7 +64,7 @@ def _families(trial: Trial, graph: Graph) -> Iterator[tuple[Setting, Sequence[Sc
             yield setting, scaled, _family(graph, scaled, of_setting)
 
 
-def _family(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> Family:
+def _family(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> ComparisonSet:
     """The tests of one setting. They are asked for by labels, which only the finished runs can tell."""
     study = graph.study
     finished, _without_results = cohorts_by_result(runs, study.chosen)
@@ -66,7 +72,7 @@ def _family(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> Fami
     # Without a finished run of the baseline, "gelu (approximate=tanh)" would be taken for "gelu".
     baseline = variants.of(scaled[0].written)
     pairs = list(dict.fromkeys(_matched_pairs(scaled, variants)))
-    return compare(runs, baseline.label if baseline else "", study.chosen, pairs, study.margin)
+    return compare_runs(runs, baseline.label if baseline else "", study.chosen, pairs, study.margin)
 
 
 def _failures(graph: Graph, setting: Setting, scaled: Sequence[Scaled]) -> dict[str, tuple[Failures, ...]]:
@@ -128,7 +134,7 @@ def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[Pl
             yield PlannedComparison(activation=other.label, against=baseline.label)
 
 
-def _findings(scaled: Sequence[Scaled], family: Family, variants: _Variants) -> Findings:
+def _findings(scaled: Sequence[Scaled], family: ComparisonSet, variants: _Variants) -> Findings:
     findings: Findings = {(each.variant, each.partner): each.finding for each in family.all if each.finding}
     # Where the baseline is rescaled too, the study does not compare the rescaled activations with it as it is written.
     baseline = variants.of(scaled[0].written)
@@ -140,7 +146,7 @@ def _findings(scaled: Sequence[Scaled], family: Family, variants: _Variants) -> 
     return findings
 
 
-def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: Family) -> Iterator[Result]:
+def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: ComparisonSet) -> Iterator[Result]:
     variants = _Variants(graph, family.cohorts)
     baseline, matched_baseline = variants.of(scaled[0].written), variants.of(scaled[0].trained)
     findings = _findings(scaled, family, variants)

@@ -21,7 +21,7 @@ from actbench.analysis.scaling import SizeTrend
 from actbench.analysis.trials import RUNS_FAILED, WINS
 from actbench.analysis.verdicts import LIMIT
 from actbench.config import ActivationSpec
-from actbench.errors import plain
+from actbench.errors import strip_control_chars
 from actbench.report.numbers import value_range
 from actbench.report.scaling import plot_scaling, scaling_table, trend_sentences
 from actbench.report.tables.layout import wrapped
@@ -133,7 +133,7 @@ class TrialSummary:
     def to_text(self, width: int = 120) -> str:
         """The last screen, which ends with the advice."""
         lines = [table.to_text(width) for table in self._tables()]
-        lines += [line for sentence in self._beside_the_loss for line in wrapped(plain(sentence), width)]
+        lines += [line for sentence in self._beside_the_loss for line in wrapped(strip_control_chars(sentence), width)]
         lines.append(f"To repeat it: {self.trial.command}")
         adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
         if adamw and self.trial.mode is not THOROUGH and not self.trial.sets("optimizer"):
@@ -148,8 +148,14 @@ class TrialSummary:
         if self.next_rung:
             lines.append(self.next_rung)
         for label, python in self.training_lines.items():
-            lines += ["", plain(f"To train {label} from scratch in your own model:"), *(f"  {each}" for each in python)]
-        return "\n".join([*lines, "", *map(plain, [*self._caution, *self._slopes, *self.worth, *self.advice])])
+            lines += [
+                "",
+                strip_control_chars(f"To train {label} from scratch in your own model:"),
+                *(f"  {each}" for each in python),
+            ]
+        return "\n".join(
+            [*lines, "", *map(strip_control_chars, [*self._caution, *self._slopes, *self.worth, *self.advice])]
+        )
 
     def __repr__(self) -> str:
         return self.to_text()

@@ -7,7 +7,7 @@ import torch
 from safetensors.torch import load_file
 
 from actbench.activations import create
-from actbench.analysis.two_runs import compare
+from actbench.analysis.two_runs import side_by_side
 from actbench.cli import finetune
 from actbench.config.placement import placement
 from actbench.data.tasks.probes import TASKS
@@ -139,7 +139,7 @@ def test_the_record_has_the_source_and_nothing_that_is_not_known(bert):
     assert (origin["from"], origin["licence"], origin["commit"]) == (f"hf:{bert}", "apache-2.0", None)
     assert set(origin["sha256"]) == {"config.json", "model.safetensors", "vocab.txt"}
     assert set(run.summary) == {"parameters", "swap"} and run.summary["swap"] is None
-    assert compare(run, imported(bert, RAF))["pair"]
+    assert side_by_side(run, imported(bert, RAF))["pair"]
     assert "--corpus" in refusal(plan_perplexity, run, None, bert.parent)
 
 

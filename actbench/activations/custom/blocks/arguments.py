@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, get_type_hints
 
-from actbench.activations.arguments import LAYER_INDICES, Surroundings, parameters_of
+from actbench.activations.arguments import LAYER_INDICES, BlockContext, parameters_of
 
 D_MODEL, D_FF = "d_model", "d_ff"
 CONFIGS = {"args", "cfg", "conf", "config"}
@@ -70,7 +70,7 @@ def block_parameters(cls: type) -> list[inspect.Parameter]:
     return [parameter for parameter in parameters_of(cls) if parameter.name not in LAYER_INDICES]
 
 
-def block_arguments(cls: type, options: Mapping[str, Any], width: int, model: Surroundings) -> dict[str, Any]:
+def block_arguments(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, Any]:
     """The constructor's arguments: the options, and what the model provides for those that they leave out."""
     inner_width = model.inner_width or 4 * width
     offered: dict[str, Any] = dict.fromkeys(WIDTHS, width) | dict.fromkeys(INNER_WIDTHS, inner_width)

@@ -10,8 +10,8 @@ from torch import nn
 from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
 
-from actbench.activations.custom.blocks.blueprint import Blueprint, observing
-from actbench.activations.custom.faults import are_close, perturbed, tables_of
+from actbench.activations.custom.blocks.blueprint import BlockFactory, observing
+from actbench.activations.custom.faults import are_close, matrix_parameters, perturbed
 
 DROPOUT_MODULES = (nn.Dropout, nn.Dropout1d, nn.Dropout2d, nn.AlphaDropout)
 DROPOUT_FUNCTIONS = (F.dropout, F.dropout1d, F.dropout2d, F.alpha_dropout)  # which those modules call
@@ -40,17 +40,17 @@ class WithoutDropout(TorchFunctionMode):
         return rate in self.rates
 
 
-def is_frozen(blueprint: Blueprint) -> bool:
+def is_frozen(blueprint: BlockFactory) -> bool:
     """Whether it has parameters and none of them can learn, as in code that is meant for inference."""
     with observing():
         learns = [parameter.requires_grad for parameter in blueprint.build().parameters()]
     return bool(learns) and not any(learns)
 
 
-def biased_layers(blueprint: Blueprint) -> set[str]:
+def biased_layers(blueprint: BlockFactory) -> set[str]:
     """The names of the layers with a matrix and a bias. They need not be an nn.Linear: GPT-2's are not."""
     block = blueprint.build()
-    layers = {name.rpartition(".")[0] for name in tables_of(block)}
+    layers = {name.rpartition(".")[0] for name in matrix_parameters(block)}
     return {name for name in layers if isinstance(getattr(block.get_submodule(name), "bias", None), nn.Parameter)}
 
 
@@ -69,7 +69,7 @@ def dropout_rates(block: Any) -> set[float]:
 
 
 @functools.lru_cache  # every layer asks
-def unwanted_dropout(blueprint: Blueprint) -> tuple[float, ...]:
+def unwanted_dropout(blueprint: BlockFactory) -> tuple[float, ...]:
     """The rates of the dropout that the user has not asked for: they stay when the options are changed."""
     with observing():
         rates = dropout_rates(blueprint.build())
@@ -92,7 +92,7 @@ def switch_off_modules(block: nn.Module, rates: Collection[float]) -> None:
 
 
 @functools.lru_cache
-def unwanted_dropout_calls(blueprint: Blueprint) -> tuple[float, ...]:
+def unwanted_dropout_calls(blueprint: BlockFactory) -> tuple[float, ...]:
     """Those of the unwanted rates that are written into a call of F.dropout, and so need `WithoutDropout`."""
     rates = unwanted_dropout(blueprint)
     if not rates:
@@ -103,7 +103,7 @@ def unwanted_dropout_calls(blueprint: Blueprint) -> tuple[float, ...]:
         return tuple(dropout_rates(block).intersection(rates))
 
 
-def is_noisy(blueprint: Blueprint) -> bool:
+def is_noisy(blueprint: BlockFactory) -> bool:
     """Whether its output in training is random, apart from torch's dropout."""
     with observing():
         block = perturbed(blueprint.build())
@@ -113,11 +113,11 @@ def is_noisy(blueprint: Blueprint) -> bool:
             return not all(are_close(first, block.compute(x)) for _ in range(CALLS))
 
 
-def adds_input(blueprint: Blueprint) -> bool:
+def adds_input(blueprint: BlockFactory) -> bool:
     """Whether the whole input still reaches the output when the block's matrices are nearly zero."""
     with observing():
         block = blueprint.build().eval()
-        for table in tables_of(block).values():
+        for table in matrix_parameters(block).values():
             table.copy_(1e-4 * torch.randn(table.shape))  # not zero, by which a norm would divide
         x = blueprint.tokens(TOKENS)
         y = block.compute(x)

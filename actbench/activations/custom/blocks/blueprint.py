@@ -8,7 +8,7 @@ from typing import Any, Self
 import torch
 from torch import Tensor
 
-from actbench.activations.arguments import Surroundings
+from actbench.activations.arguments import BlockContext
 from actbench.activations.base import Activation
 from actbench.activations.context import on_cpu
 from actbench.activations.custom.blocks.arguments import Config, block_parameters, with_setting
@@ -17,13 +17,13 @@ from actbench.activations.custom.isolation import isolated, silenced
 
 
 @dataclass(frozen=True)
-class Blueprint:
+class BlockFactory:
     """A block's class and options, the model's width D, and what else it may know of the model."""
 
     cls: type[Activation]
     options: Mapping[str, Any] = field(hash=False)
     width: int
-    model: Surroundings = field(default_factory=Surroundings)
+    model: BlockContext = field(default_factory=BlockContext)
 
     def build(self, seed: int = 0) -> Any:
         """A new block on the CPU. Its `module` is the user's, and its `options` are what that has received."""

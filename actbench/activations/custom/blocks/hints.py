@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from actbench.activations.arguments import RESIZE, Surroundings
+from actbench.activations.arguments import RESIZE, BlockContext
 from actbench.activations.base import Activation
 from actbench.activations.custom.blocks.arguments import (
     D_FF,
@@ -24,9 +24,9 @@ from actbench.activations.custom.blocks.arguments import (
     without_settings,
 )
 from actbench.activations.custom.blocks.behaviour import adds_input, biased_layers, dropout_rates, is_frozen
-from actbench.activations.custom.blocks.blueprint import Blueprint, observing
+from actbench.activations.custom.blocks.blueprint import BlockFactory, observing
 from actbench.activations.custom.blocks.sizing import INNER_WIDTH, WIDTH, size_settings, size_values, sized_arguments
-from actbench.activations.custom.faults import perturbed, tables_of
+from actbench.activations.custom.faults import matrix_parameters, perturbed
 from actbench.activations.validation import validate_options
 
 SIZES = (D_MODEL, [D_MODEL, D_FF, D_MODEL])  # a KAN takes a list of widths
@@ -42,7 +42,7 @@ def to_type(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
 
 def working_options(cls: type[Activation], options: Mapping[str, Any]) -> Mapping[str, Any] | None:
     """The options, completed so that the block runs; None if none are found. Values other than sizes are examples."""
-    blueprint = Blueprint(cls, options, WIDTH, Surroundings(INNER_WIDTH))
+    blueprint = BlockFactory(cls, options, WIDTH, BlockContext(INNER_WIDTH))
     with observing():
         attempts = itertools.chain.from_iterable(map(_completions, _starts(blueprint)))
         for attempt in itertools.islice(attempts, MAX_ATTEMPTS):
@@ -51,7 +51,7 @@ def working_options(cls: type[Activation], options: Mapping[str, Any]) -> Mappin
     return None
 
 
-def _with_open_size(completed: Blueprint, options: Mapping[str, Any]) -> Blueprint:
+def _with_open_size(completed: BlockFactory, options: Mapping[str, Any]) -> BlockFactory:
     """The call without example values for its size, which would keep it from being matched."""
     sizes = size_settings(completed.cls, completed.options, "option")
     examples = [setting for setting in sizes if not has_setting(options, setting)]
@@ -64,7 +64,7 @@ def _with_open_size(completed: Blueprint, options: Mapping[str, Any]) -> Bluepri
     return _with_inner_width(completed) or completed
 
 
-def _starts(blueprint: Blueprint) -> Iterator[Blueprint]:
+def _starts(blueprint: BlockFactory) -> Iterator[BlockFactory]:
     """Yields the call as it is, and then with the model's sizes in one setting after another."""
     yield blueprint
     settings = [parameter.name for parameter in block_parameters(blueprint.cls) if not is_config(parameter)]
@@ -75,7 +75,7 @@ def _starts(blueprint: Blueprint) -> Iterator[Blueprint]:
         yield blueprint.changed(setting, value)
 
 
-def _completions(blueprint: Blueprint) -> Iterator[Blueprint | None]:
+def _completions(blueprint: BlockFactory) -> Iterator[BlockFactory | None]:
     """Tries values for all that the call lacks. Yields each attempt that works, and None for each other."""
     try:
         given = sized_arguments(blueprint.cls, blueprint.options, blueprint.width, blueprint.model)
@@ -111,20 +111,20 @@ def _values_in_file(cls: type, setting: str) -> list[Any]:
     return []
 
 
-def _works(blueprint: Blueprint) -> bool:
+def _works(blueprint: BlockFactory) -> bool:
     """Whether the block has matrices, and an output of width D that depends on its input. May raise anything."""
     validate_options(blueprint.cls, blueprint.options)
     block = perturbed(blueprint.build()).eval()
     x = blueprint.tokens(4)
     y = block.compute(x)
-    return bool(tables_of(block) and y.shape == x.shape and y.std(0).max() > 0)
+    return bool(matrix_parameters(block) and y.shape == x.shape and y.std(0).max() > 0)
 
 
-def _shapes(blueprint: Blueprint) -> dict[str, tuple[int, ...]]:
+def _shapes(blueprint: BlockFactory) -> dict[str, tuple[int, ...]]:
     return {name: tuple(parameter.shape) for name, parameter in blueprint.build().named_parameters()}
 
 
-def _with_inner_width(blueprint: Blueprint) -> Blueprint | None:
+def _with_inner_width(blueprint: BlockFactory) -> BlockFactory | None:
     """The call with F in the setting that gives the matrices that width. None if it has F, or has no such setting."""
     shapes = _shapes(blueprint)
     settings = blueprint.settings()
@@ -141,15 +141,15 @@ def _with_inner_width(blueprint: Blueprint) -> Blueprint | None:
     return None
 
 
-def option_for_inner_width(blueprint: Blueprint) -> str:
+def option_for_inner_width(blueprint: BlockFactory) -> str:
     """The option that passes F to a block which has other widths too, and so is not sized unasked; "" if none does."""
     with observing(), suppress(Exception):  # it may work at one width only
-        if small := _with_inner_width(replace(blueprint, width=WIDTH, model=Surroundings(INNER_WIDTH))):
+        if small := _with_inner_width(replace(blueprint, width=WIDTH, model=BlockContext(INNER_WIDTH))):
             return to_type(blueprint.options, small.options)
     return ""
 
 
-def option_against(blueprint: Blueprint, has_fault: Callable[[Blueprint], bool]) -> str:
+def option_against(blueprint: BlockFactory, has_fault: Callable[[BlockFactory], bool]) -> str:
     """The option that ends the fault, by flipping a switch or by setting a number to zero; "" if there is none."""
     with observing():
         for setting, value in blueprint.settings().items():
@@ -161,7 +161,7 @@ def option_against(blueprint: Blueprint, has_fault: Callable[[Blueprint], bool])
     return ""
 
 
-def option_against_biases(blueprint: Blueprint) -> str:
+def option_against_biases(blueprint: BlockFactory) -> str:
     """The switches that remove all biases and leave the matrices as they are; "" if there are none."""
     current = blueprint
     with observing():
@@ -175,11 +175,11 @@ def option_against_biases(blueprint: Blueprint) -> str:
         return "" if biased_layers(current) else to_type(blueprint.options, current.options)
 
 
-def _matrix_shapes(blueprint: Blueprint) -> list[tuple[int, ...]]:
-    return [tuple(table.shape) for table in tables_of(blueprint.build()).values()]
+def _matrix_shapes(blueprint: BlockFactory) -> list[tuple[int, ...]]:
+    return [tuple(table.shape) for table in matrix_parameters(blueprint.build()).values()]
 
 
-def why_not_comparable(blueprint: Blueprint) -> str:
+def why_not_comparable(blueprint: BlockFactory) -> str:
     """Says what would make any verdict on the block meaningless, and how to mend it; "" if nothing would."""
     if is_frozen(blueprint):
         return "learns nothing, because all its parameters are frozen (build them with requires_grad=True)"

@@ -12,8 +12,8 @@ import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-from actbench.activations.custom.blocks.blueprint import Blueprint, observing
-from actbench.activations.custom.faults import are_close, perturbed, tables_of
+from actbench.activations.custom.blocks.blueprint import BlockFactory, observing
+from actbench.activations.custom.faults import are_close, matrix_parameters, perturbed
 
 PRODUCTS = {
     "linear", "bilinear", "matmul", "mm", "bmm", "addmm", "baddbmm", "grouped_mm", "einsum", "tensordot", "conv1d",
@@ -85,12 +85,12 @@ def _floats(value: Any) -> Iterator[Tensor]:
 
 
 @functools.lru_cache  # every layer asks
-def find_matrices(blueprint: Blueprint) -> dict[str, Matrix]:
+def find_matrices(blueprint: BlockFactory) -> dict[str, Matrix]:
     """The matrices by their names in the built-in block, in the order of use. Further ones are "2.up", "2.down"..."""
     with observing():
         block = perturbed(blueprint.build()).eval()
         x = blueprint.tokens(TOKENS)
-        tables = tables_of(block)
+        tables = matrix_parameters(block)
         linear = [f"{name}.weight" for name, module in block.named_modules() if isinstance(module, nn.Linear)]
         with _Tracer({**tables, INPUT: x}) as tracer:
             block.compute(x)
@@ -158,7 +158,7 @@ def _numbered(role: str, matrices: list[Matrix]) -> dict[str, Matrix]:
 
 
 @functools.lru_cache
-def drawn_parameters(blueprint: Blueprint) -> set[str]:
+def drawn_parameters(blueprint: BlockFactory) -> set[str]:
     """The trainable parameters that the constructor draws: what two seeds give is unrelated.
 
     Listed values are not among them, and neither is an identity matrix with a little noise.
@@ -172,7 +172,7 @@ def drawn_parameters(blueprint: Blueprint) -> set[str]:
 
 
 @functools.lru_cache
-def drawn_biases(blueprint: Blueprint) -> list[str]:
+def drawn_biases(blueprint: BlockFactory) -> list[str]:
     """The biases of its layers that the constructor draws."""
     with observing():
         parts = dict(blueprint.build().named_modules())
@@ -181,7 +181,7 @@ def drawn_biases(blueprint: Blueprint) -> list[str]:
 
 
 @functools.lru_cache
-def learns_from_zero(blueprint: Blueprint) -> bool:
+def learns_from_zero(blueprint: BlockFactory) -> bool:
     """Whether its output matrices still learn if they start at zero. Before a ReLU or another zero, they do not."""
     outputs = {matrix.parameter for role, matrix in find_matrices(blueprint).items() if role.endswith("down")}
     biases = set(drawn_biases(blueprint))
@@ -189,7 +189,7 @@ def learns_from_zero(blueprint: Blueprint) -> bool:
     return bool(in_use) and in_use <= _learning(blueprint, at_zero=biases | outputs)
 
 
-def _learning(blueprint: Blueprint, at_zero: set[str]) -> set[str]:
+def _learning(blueprint: BlockFactory, at_zero: set[str]) -> set[str]:
     """The parameters that get a gradient within a few steps. One may have to wait until another has left zero."""
     learning = set()
     with observing():

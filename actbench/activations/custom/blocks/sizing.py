@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Literal, NamedTuple, Self
 
-from actbench.activations.arguments import LAYER_INDICES, RESIZE, Surroundings, for_constructor, parameters_of
+from actbench.activations.arguments import LAYER_INDICES, RESIZE, BlockContext, for_constructor, parameters_of
 from actbench.activations.context import on_cpu
 from actbench.activations.custom.blocks.arguments import (
     Config,
@@ -59,7 +59,7 @@ class SizeSetting(NamedTuple):
 _observed: dict[tuple[type, str], dict[str, SizeSetting]] = {}
 
 
-def sized_arguments(cls: type, options: Mapping[str, Any], width: int, model: Surroundings) -> dict[str, Any]:
+def sized_arguments(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, Any]:
     """The constructor's arguments: `block_arguments`, with the `size_values`."""
     given = for_constructor(options)
     for setting, value in size_values(cls, options, width, model).items():
@@ -67,7 +67,7 @@ def sized_arguments(cls: type, options: Mapping[str, Any], width: int, model: Su
     return block_arguments(cls, given, width, model)
 
 
-def size_values(cls: type, options: Mapping[str, Any], width: int, model: Surroundings) -> dict[str, float]:
+def size_values(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, float]:
     """Values for the size settings that have none, and with the option RESIZE also for those that have a default."""
     settings = size_settings(cls, options, "missing")
     if options.get(RESIZE):
@@ -94,7 +94,7 @@ def size_settings(cls: Any, options: Mapping[str, Any], origin: Origin) -> dict[
 
 @dataclass(frozen=True)
 class _Call:
-    """A call of the user's own class. A `Blueprint` would ask this file for the sizes."""
+    """A call of the user's own class. A `BlockFactory` would ask this file for the sizes."""
 
     cls: type
     options: Mapping[str, Any]
@@ -103,7 +103,7 @@ class _Call:
         return replace(self, options=with_setting(self.options, setting, value))
 
     def arguments(self, inner_width: int = INNER_WIDTH) -> dict[str, Any]:
-        return block_arguments(self.cls, self.options, WIDTH, Surroundings(inner_width))
+        return block_arguments(self.cls, self.options, WIDTH, BlockContext(inner_width))
 
     def shapes(self, inner_width: int = INNER_WIDTH) -> Shapes:
         """The shapes of the parameters; empty if the constructor does not take these values."""
