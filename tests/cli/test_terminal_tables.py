@@ -13,6 +13,7 @@ from support.studies import Here, experiment
 from support.terminal import in_terminal
 
 LONG = "a-decoder-on-the-notes-of-all-my-lectures"
+LONGEST_WORD = 72  # a longer one, such as a path in the cache, may have to continue on the next line
 
 
 @pytest.fixture
@@ -35,7 +36,10 @@ def shown(monkeypatch, tmp_path):
             del laid_out[:-1]
         for cell in {cell for table in laid_out for row in table for cell in row}:
             for whole in (*cell.split(), *re.findall(r"\[[−+\d., ]+\]", cell)):
-                assert whole in screen, screen
+                if len(whole) > LONGEST_WORD:
+                    assert whole in "".join(screen.split()), screen
+                else:
+                    assert whole in screen, screen
         for table in re.findall(r"^.*\n *─.*\n(?:.+\n)*", screen, re.MULTILINE):
             lines = [line for line in table.splitlines() if "  " in line]  # a message may follow at once
             assert max(map(len, lines)) <= 80, table
