@@ -1,4 +1,4 @@
-"""Checks a recipe's activations before training: whether they train as meant, and whether a run can keep them."""
+"""Checks before training that a recipe's activations will train as intended and can be saved with the run."""
 
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
@@ -23,12 +23,15 @@ from actbench.messages import log
 from actbench.nn.width import excess_parameters, matched_block, widths
 from actbench.training.block_notes import block_faults, block_warnings
 
-MAX_LENGTH = 256  # of the sequences here, on a CPU; training tests the model at its full length
+MAX_LENGTH = 256  # sequence length of these CPU checks; training tests the model at its full length
 NOT_SAVED = "at every call, and no checkpoint would save it"
 
 
 def check_activations(recipe: Recipe) -> None:
-    """Raises BadInput for an activation that does not fit its slot, and for a user's that would not train as meant."""
+    """Checks the recipe's activations, and warns about behaviour that the user may not expect.
+
+    Raises BadInput if an activation does not fit its layer, or if a user's activation would not train as intended.
+    """
     widths(recipe.model)
     for name, (slot, spec) in _users_activations(recipe.model).items():
         cls: type = get(name)
@@ -47,18 +50,18 @@ def check_activations(recipe: Recipe) -> None:
 
 
 def check_comparable(model: BertSection | GptSection) -> None:
-    """Raises BadInput if a user's activation fails one of the checks that `try` makes. They are for studies too."""
+    """Runs the checks of `try` on the user's activations, for studies too. Raises BadInput if one fails."""
     for name, (slot, _) in _users_activations(model).items():
-        if not name.startswith("actbench."):  # the shipped studies' controls
+        if not name.startswith("actbench."):  # skips the control activations of the shipped studies
             cls: type = get(name)
             _check_comparable(model, slot, cls)
 
 
-@lru_cache  # as `_faults`
+@lru_cache  # cached for the same reason as `_faults`
 def _check_comparable(model: BertSection | GptSection, slot: str, cls: type) -> None:
     spec = placement(model)[slot]
-    # The checks cannot judge a function that is NaN for ordinary inputs, as a logarithm may be. If its runs reach such
-    # inputs, they diverge, and it gets no verdict.
+    # The checks do not work on a function that is NaN for ordinary inputs, such as a logarithm. If such inputs occur in
+    # training, the runs diverge and the function gets no verdict.
     build, width = _builder(model, slot)
     with torch.random.fork_rng([]), torch.no_grad():
         activation = build().eval()
@@ -69,12 +72,12 @@ def _check_comparable(model: BertSection | GptSection, slot: str, cls: type) -> 
 
 
 def _users_activations(model: BertSection | GptSection) -> dict[str, tuple[str, ActivationSpec]]:
-    """The last slot of each, and its activation there, by name."""
+    """Maps the name of each user-defined activation to the last site that uses it, and its spec there."""
     return {spec.name: (slot, spec) for slot, spec in placement(model).items() if not is_built_in(spec.name)}
 
 
 def _builder(model: BertSection | GptSection, slot: str) -> tuple[Callable[[], Activation], int]:
-    """A function that builds the slot's activation or block, and the width of its inputs."""
+    """Returns a function that builds the activation or block at this site, and the width of its inputs."""
     spec = placement(model)[slot]
     if spec.is_block:
         return matched_block(model, spec).blueprint.build, model.d_model
@@ -83,14 +86,14 @@ def _builder(model: BertSection | GptSection, slot: str) -> tuple[Callable[[], A
 
 
 def _check_hardware(recipe: Recipe, slot: str) -> None:
-    """Raises BadInput where the result would depend on a key of `hardware` that a run's name leaves out."""
+    """Raises BadInput if the result would depend on a `hardware` key that is not hashed into the run's name."""
     spec, hardware = placement(recipe.model)[slot], recipe.hardware
     if spec.is_block and hardware.strategy == "fsdp":
         _check_sharding(spec, recipe.model.d_model)
     if hardware.checkpoint_activations or hardware.processes > 1:
         build, width = _builder(recipe.model, slot)
         if faults.changes_buffers(build(), width):
-            message = "changes its buffers at every call, so each pass must see a whole micro-batch, once"
+            message = "changes its buffers at every call, so it must see each micro-batch whole, and only once"
             hint = "train on one device, without hardware.checkpoint_activations"
             raise BadInput(Problem(message, key=spec.name, hint=hint))
 
@@ -102,12 +105,12 @@ def _check_sharding(block: ActivationSpec, d_model: int) -> None:
             raise BadInput(Problem(message, key=block.name, hint="give it the shape (1,)"))
 
 
-@lru_cache  # a study asks for every run; `cls` is in the key because a user may edit the file
+@lru_cache  # a study calls this for every run; `cls` is in the key because the user may edit the file
 def _faults(model: BertSection | GptSection, slot: str, length: int, cls: type) -> list[Problem]:
-    """Returns what forbids training a user's activation in that slot."""
+    """Returns the problems that rule out training a user's activation at this site."""
     spec = placement(model)[slot]
     build, width = _builder(model, slot)
-    if changed := sorted(faults.changed_settings(build(), width)):  # no other test could be trusted after such a call
+    if changed := sorted(faults.changed_settings(build(), width)):  # such a call would invalidate the other checks
         return [Problem(f"each call changes {changed[0]} for the whole model", key=spec.name, hint="remove that")]
     found = list(_observed_faults(build, width, min(length, MAX_LENGTH)))
     if spec.is_block:
@@ -116,7 +119,7 @@ def _faults(model: BertSection | GptSection, slot: str, length: int, cls: type) 
 
 
 def _observed_faults(build: Callable[[], Activation], width: int, length: int) -> Iterator[str]:
-    """Calls the activation on example inputs. Each test gets a new module, since it may change it."""
+    """Yields the faults that show on example inputs. Each check gets a new module, because a call may change it."""
     if any(faults.mixes_tokens(build, width, length, training=training) for training in (False, True)):
         yield faults.MIXES_TOKENS
     elif faults.means_other_axis(build(), width):
@@ -131,7 +134,7 @@ def _observed_faults(build: Callable[[], Activation], width: int, length: int) -
 
 @lru_cache
 def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str]:
-    """Returns what a user may not expect of their activation in that slot, although it trains as it is written."""
+    """Returns warnings about a user's activation that trains correctly at this site, but may surprise the user."""
     spec = placement(model)[slot]
     name = spec.name
     build, width = _builder(model, slot)
@@ -140,26 +143,27 @@ def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str
         warnings += block_warnings(model, spec, matched_block(model, spec))
     elif slot != POOLER and (excess := excess_parameters(model, spec, width)):
         warnings.append(f"the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's")
-    for key, tensor in faults.loose_tensors(build()).items():  # constants, which fail only on a GPU
+    for key, tensor in faults.loose_tensors(build()).items():  # unregistered constants, which fail only on a GPU
         warnings.append(f"{name}: {faults.loose_tensor_message(key, tensor)}")
     return warnings
 
 
 def check_not_block(model: BertSection | GptSection) -> None:
-    """Raises BadInput for a user's activation that may be meant as a whole block, unless the recipe tells."""
+    """Raises BadInput if a user's activation looks like a whole feed-forward block and has no `block` option."""
     for name, (slot, spec) in _users_activations(model).items():
         if slot != POOLER and BLOCK not in spec.options and looks_like_block(name, spec.options):
             hint = f"{BLOCK_HINT}; if it is not, give it the option {BLOCK}=false"
-            raise BadInput(Problem("has matrices of its own, and would be put between two more", key=name, hint=hint))
+            message = "has linear layers of its own, and would be put between two more"
+            raise BadInput(Problem(message, key=name, hint=hint))
 
 
 def check_copies(recipe: Recipe) -> None:
-    """Raises BadInput for a user's activation that would compute something else from the files that its run keeps."""
+    """Raises BadInput if a user's activation would behave differently when loaded from the run's copy of its files."""
     if files := user_files(recipe):
         width_of = widths(recipe.model)
         for slot, spec in placement(recipe.model).items():
             needed = sources(spec.name, spec.options)
             if needed and needed.main not in files:
-                message = "a run cannot keep this activation: it reads other files in each layer"
+                message = "a run cannot keep this activation: it reads different files in different layers"
                 raise BadInput(Problem(message, key=spec.name, hint="read them all at the top of the file"))
             rehearse(spec.name, spec.options, recipe.model.d_model if spec.is_block else width_of[slot])

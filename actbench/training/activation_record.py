@@ -1,4 +1,4 @@
-"""What a run records of its activations: coefficients, their gradients, and the inputs that they receive."""
+"""Records the coefficients of a run's activations, the coefficients' gradients, and a sample of the inputs."""
 
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
@@ -18,14 +18,14 @@ from actbench.store.atomic import replacing, write_json
 from actbench.store.rows import CoefficientValues
 from actbench.store.schema import Activations, Coefficients, Named, Slot
 
-MAX_VALUES = 1000  # coefficients of one parameter that a metrics row lists
-SAMPLE = 8192  # values kept of each slot's inputs: enough for a histogram, small enough to keep with every run
+MAX_VALUES = 1000  # a metrics row lists a parameter in full up to this many values
+SAMPLE = 8192  # input values saved per activation: enough for a histogram, few enough to save with every run
 
-Gradients = dict[str, dict[str, Tensor | None]]  # by slot and parameter
+Gradients = dict[str, dict[str, Tensor | None]]  # by activation site, then by parameter name
 
 
 def coefficients(model: nn.Module) -> dict[str, Coefficients]:
-    """Every slot's learnable parameters as nested lists: {slot: {parameter: values}}."""
+    """Returns the learnable parameters of every activation as nested lists: {site: {parameter: values}}."""
     by_slot = {}
     for slot, activation in activation_slots(model).items():
         by_slot[slot] = {name: parameter.detach().tolist() for name, parameter in activation.named_parameters()}
@@ -33,7 +33,7 @@ def coefficients(model: nn.Module) -> dict[str, Coefficients]:
 
 
 def gradients(model: nn.Module) -> Gradients:
-    """Copies of the gradients of every slot's learnable parameters; None where there is none."""
+    """Returns copies of the gradients of every activation's parameters; None for a parameter without a gradient."""
     by_slot: Gradients = {}
     for slot, activation in activation_slots(model).items():
         by_slot[slot] = {}
@@ -73,7 +73,7 @@ def write_activations(
     initial: dict[str, Coefficients],
     inputs: dict[str, Tensor],
 ) -> None:
-    """Writes each slot's activation, width, and `initial` and final coefficients, and the sample of its `inputs`."""
+    """Writes each site's activation, width, and `initial` and final coefficients, and the sample of its `inputs`."""
     final = coefficients(model)
     specs = placement(config)
     slots: list[Slot] = [
@@ -89,7 +89,7 @@ def write_activations(
     modules = activation_slots(model)
     for slot in slots:
         name = slot["activation"]["name"]
-        if ":" in name or not is_built_in(name):  # the name of a file may be that of the run's copy
+        if ":" in name or not is_built_in(name):  # a name with ":" is a file, and may refer to the run's copy
             slot |= {"formula": modules[slot["name"]].formula, "lr_multiplier": modules[slot["name"]].lr_multiplier}
     write_json(folder / "activations.json", Activations(slots=slots))
     with replacing(folder / "activation_inputs.safetensors") as temporary:
@@ -98,10 +98,10 @@ def write_activations(
 
 @torch.no_grad()
 def sample_inputs(model: nn.Module, batch: Batch, autocast: AbstractContextManager[None]) -> dict[str, Tensor]:
-    """What each activation receives on one batch: {slot: (R, F) in fp32}, whole rows, evenly spaced over the tokens.
+    """Returns a sample of each activation's inputs on one batch, as {site: (R, F) in fp32}.
 
-    R is such that about SAMPLE values are kept. A gated activation's sample is its gate's input. Slots that the batch
-    does not reach are left out.
+    The R rows belong to evenly spaced tokens, and R is chosen so that about SAMPLE values are kept. For a gated
+    activation, the sample is the input of the gate. Sites that the batch does not reach are left out.
     """
     device = next(model.parameters()).device
     samples: dict[str, Tensor] = {}

@@ -1,4 +1,4 @@
-"""Tells the user how a whole block was understood, and in what it still differs from the built-in one."""
+"""Describes how actbench builds a user's feed-forward block, and how it differs from the built-in block."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -28,14 +28,14 @@ WITHOUT_BIASES = "build its layers with bias=False, or name a block with biases 
 
 
 def describe_blocks(model: BertSection | GptSection) -> list[str]:
-    """Returns a few lines on each of the user's blocks, as its first layer has it. Raises BadInput."""
+    """Returns a few lines on each user-defined block, as built in the first layer that uses it. Raises BadInput."""
     first_specs: dict[str, ActivationSpec] = {}
     for spec in placement(model).values():
         if spec.is_block:
             first_specs.setdefault(spec.name, spec)
     lines: list[str] = []
     for spec in first_specs.values():
-        create_with(spec.name, spec.options, model.d_model)  # for the error that names the option which it lacks
+        create_with(spec.name, spec.options, model.d_model)  # raises an error that names any missing option
         with observing():
             lines += _description(model, spec)
     return lines
@@ -49,16 +49,16 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
     blueprint = custom.blueprint
     if sizes := size_values(blueprint.cls, blueprint.options, blueprint.width, blueprint.model):
         values = ", ".join(f"{setting}={value:g}" for setting, value in sizes.items())
-        yield f"  chosen for its size at a width of {blueprint.width}: {values}"
+        yield f"  chosen to match parameters at a width of {blueprint.width}: {values}"
 
     drawn = custom.drawn_matrices()
-    anew = [f"{matrix.parameter} ({role.rpartition('.')[2]})" for role, matrix in drawn.items()]
-    anew += [f"{bias} (zero)" for bias in drawn_biases(custom.blueprint)]
-    if anew:
-        yield f"  started anew, as in the built-in block: {_listed(anew)}"
+    reinitialised = [f"{matrix.parameter} ({role.rpartition('.')[2]})" for role, matrix in drawn.items()]
+    reinitialised += [f"{bias} (zero)" for bias in drawn_biases(custom.blueprint)]
+    if reinitialised:
+        yield f"  re-initialised as in the built-in block: {_listed(reinitialised)}"
     changed = custom.started_anew()
     if kept := [key for key, _ in custom.block.named_parameters() if key not in changed]:
-        yield f"  started by its constructor: {_listed(kept)}"
+        yield f"  initialised by its constructor: {_listed(kept)}"
 
     for rate in custom.switched_off:
         yield f"  switched off: its dropout of {rate:g}; every block gets model.dropout={model.dropout:g}"
@@ -74,7 +74,7 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
 
 
 def _listed(names: Iterable[str]) -> str:
-    """Joins the names of parameters. Where there are many, those of all experts are shown as one: "experts.*.up"."""
+    """Joins parameter names. In a long list, the experts' parameters are merged into one name: "experts.*.up"."""
     names = [name.removeprefix("module.") for name in names]
     if len(names) > 6:
         names = [re.sub(r"\.\d+\.", ".*.", name, count=1) for name in names]
@@ -82,7 +82,7 @@ def _listed(names: Iterable[str]) -> str:
 
 
 def feed_forward_has_biases(model: BertSection | GptSection) -> bool:
-    """Whether the layers of the model's first feed-forward block have biases, be it a user's or the built-in one."""
+    """Whether the linear layers of the first feed-forward block, user-defined or built-in, have biases."""
     spec = placement(model)["layers.0"]
     if not spec.is_block:
         return model.family != "gpt" or model.layout != "llama"
@@ -91,19 +91,19 @@ def feed_forward_has_biases(model: BertSection | GptSection) -> bool:
 
 
 def bias_remedy(model: BertSection | GptSection) -> str:
-    """What to type so that the user's block in the model's first layer has no biases."""
+    """Returns a hint on how to remove the biases from the user's block in the first layer."""
     with observing():
         option = option_against_biases(matched_block(model, placement(model)["layers.0"]).blueprint)
     return option or WITHOUT_BIASES
 
 
 def block_faults(model: BertSection | GptSection, custom: CustomBlock) -> Iterator[str]:
-    """Yields what would make any comparison with the block wrong, each with its remedy."""
+    """Yields each fault that would invalidate a comparison with the block, together with its remedy."""
     if reason := why_not_comparable(custom.blueprint):
         yield reason
     elif model.family == "gpt" and model.init_outputs == "zero" and not learns_from_zero(custom.blueprint):
-        reason = "cannot learn if its output starts at zero, as that of the built-in block does"
-        yield f"{reason} (to start both alike: --set model.init_outputs=scaled)"
+        reason = "cannot learn if its output projection is zero-initialised, like the built-in block's"
+        yield f"{reason} (to initialise both alike: --set model.init_outputs=scaled)"
     if custom.blueprint.cls.draws is not True and is_noisy(custom.blueprint):
         hint = option_against(custom.blueprint, is_noisy) or "take the noise out"
         reason = "is random in training, which regularises it, and the built-in block is not"
@@ -111,7 +111,7 @@ def block_faults(model: BertSection | GptSection, custom: CustomBlock) -> Iterat
 
 
 def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom: CustomBlock) -> Iterator[str]:
-    """Yields in what the block differs from the built-in one without being wrong, each with the way to change it."""
+    """Yields each permitted difference from the built-in block, together with a hint on how to remove it."""
     target = parameters(model, GELU, model.d_ff)
     excess = count_of(custom) / target - 1
     if model.ffn_width == "matched" and abs(excess) > block_tolerance(model):
@@ -121,15 +121,15 @@ def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom
 
 
 def size_remedy(model: BertSection | GptSection, spec: ActivationSpec, *, may_set_d_ff: bool = True) -> str:
-    """What to type so that the block with this activation has the size of GELU's. Raises BadInput.
+    """Returns a hint on how to match the parameter count of this activation's block to GELU's. Raises BadInput.
 
-    One value of model.d_ff does not suit models of several widths: then `may_set_d_ff` is false.
+    Pass `may_set_d_ff=False` if the hint must hold for models of several widths, since no single model.d_ff suits all.
     """
     if model.ffn_width != "matched":
         return "give --set model.ffn_width=matched"
     with observing():
         remedies = []
-        if is_matched(model, spec):  # but for rounding, which counts in a very small model
+        if is_matched(model, spec):  # matched up to rounding, which matters in a very small model
             remedies.append("use a wider model")
         elif not spec.is_block:
             remedies.append(BLOCK_HINT if looks_like_block(spec.name, spec.options) else "give it fewer coefficients")
@@ -143,12 +143,12 @@ def size_remedy(model: BertSection | GptSection, spec: ActivationSpec, *, may_se
 
 
 def _option_for_size(model: BertSection | GptSection, spec: ActivationSpec) -> str:
-    """The change of a block's options that matches it at any width; "" if there is none."""
+    """Returns the change to a block's options that matches its parameter count at any width, or "" if none does."""
     blueprint = matched_block(model, spec).blueprint
     given = list(size_settings(blueprint.cls, spec.options, "option"))
-    opened = ActivationSpec(name=spec.name, **without_settings(spec.options, [*given, RESIZE]))
+    without_size = ActivationSpec(name=spec.name, **without_settings(spec.options, [*given, RESIZE]))
     with suppress(BadInput):
-        if is_matched(model, opened):
+        if is_matched(model, without_size):
             # A run does not record an option that repeats a default.
             names = given or size_settings(blueprint.cls, spec.options, "default")
             return f"leave it to actbench to choose {' and '.join(names)}: give no option for its size"
@@ -156,7 +156,7 @@ def _option_for_size(model: BertSection | GptSection, spec: ActivationSpec) -> s
 
 
 def _matching_d_ff(model: BertSection | GptSection, spec: ActivationSpec) -> int | None:
-    """The model.d_ff at which GELU's block has the size that this one has now, if they are then matched."""
+    """Returns a new model.d_ff at which GELU's block has as many parameters as this block, or None if none matches."""
     per_unit = parameters(model, GELU, 2) - parameters(model, GELU, 1)
     d_ff = 1 + round((matched_parameters(model, spec) - parameters(model, GELU, 1)) / per_unit)
     with suppress(BadInput):

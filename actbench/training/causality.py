@@ -1,4 +1,4 @@
-"""Tests that a decoder's predictions do not depend on later tokens. A model that sees them has a loss without meaning.
+"""Checks that a GPT's predictions do not depend on later tokens. If they do, its loss is meaningless.
 
 Shapes: T time, V vocabulary.
 """
@@ -14,9 +14,9 @@ TOLERANCE = 1e-4  # relative to the largest logit; experts round differently wit
 
 @torch.no_grad()
 def sees_later_tokens(model: nn.Module, tokens: Tensor, vocab_size: int) -> bool:
-    """Whether a prediction changes with the tokens after it, in a sequence (T,). It is tested as it is evaluated.
+    """Whether any prediction for the sequence `tokens` (T,) depends on later tokens, with the model in eval mode.
 
-    The number of passes is fixed, because all processes of a sharded model must take part in each.
+    The number of forward passes is fixed, because every process of a sharded model must take part in each pass.
     """
 
     def logits(sequence: Tensor, seed: int = 0) -> Tensor:
@@ -31,8 +31,9 @@ def sees_later_tokens(model: nn.Module, tokens: Tensor, vocab_size: int) -> bool
     for n_kept in (1, T // 3 + 1, T // 2 + 1, max(1, T - 1)):  # uneven, so as to cut through chunks of any size
         other = torch.cat((tokens[:n_kept], (tokens[n_kept:] + 1) % vocab_size))
         changes.append((logits(other) - original)[:n_kept].abs().max())
-    # Code may count its calls, or be random even in evaluation. One seed does not make that repeatable: RReLU draws a
-    # number for each negative input, so later tokens shift the numbers that the next layer gets.
+    # A user's code may count its calls, or be random even in eval mode, so the tolerance includes the variation between
+    # two passes. A fixed seed does not remove that variation: RReLU draws a random number for each negative input, so
+    # later tokens shift the random numbers that the next layer gets.
     drift = (logits(tokens, seed=1) - original).abs().max()
     model.train(was_training)
     return bool(torch.stack(changes).max() > TOLERANCE * original.abs().max() + 4 * drift)

@@ -1,7 +1,7 @@
-"""The state that an interrupted run resumes from: saved atomically, and verified before use.
+"""Saves and loads the checkpoint from which an interrupted run resumes. It is saved atomically and verified before use.
 
-A checkpoint also holds hashes of the run's other files, its `seal`, so a run cannot resume with a changed tokenizer or
-lost metrics.
+Under the key "seal", a checkpoint also holds the hashes of the run's other files. A run therefore cannot resume with a
+changed tokenizer or with missing metrics.
 """
 
 import zipfile
@@ -30,11 +30,11 @@ def save(
     optimizer: torch.optim.Optimizer,
     world: World,
     progress: State,
-    unsealed: Collection[str] = (),
+    unhashed: Collection[str] = (),
 ) -> None:
-    """Saves the weights, the optimiser and `progress`; a crash at any moment leaves the last checkpoint.
+    """Saves the weights, the optimiser state and `progress`. A crash at any moment leaves the last checkpoint intact.
 
-    The files named in `unsealed` may change afterwards. Raises Diverged rather than save weights that are not finite.
+    The files named in `unhashed` may change afterwards. Raises Diverged, and saves nothing, if a weight is not finite.
     """
     for name in world.all_gather(_first_not_finite(model)):
         if name:
@@ -42,7 +42,7 @@ def save(
     state: State = {"model": model.state_dict(), "optimizer": optimizer.state_dict()}
     if any(isinstance(weight, DTensor) for weight in model.parameters()):
         state = gather(state, keep=world.is_rank_zero)
-    world.on_rank_zero(lambda: write(state | progress, writer, unsealed))
+    world.on_rank_zero(lambda: write(state | progress, writer, unhashed))
 
 
 def _first_not_finite(model: nn.Module) -> str | None:
@@ -53,17 +53,17 @@ def _first_not_finite(model: nn.Module) -> str | None:
     return None
 
 
-def write(state: State, writer: RunWriter, unsealed: Collection[str] = ()) -> None:
-    """Writes the checkpoint, sealed with the hashes of the run's other files, except those in `unsealed`."""
-    seal = {name: size_and_hash for name, size_and_hash in writer.seal().items() if name not in unsealed}
+def write(state: State, writer: RunWriter, unhashed: Collection[str] = ()) -> None:
+    """Writes the checkpoint with the hashes of the run's other files, except the files named in `unhashed`."""
+    file_hashes = {name: size_and_hash for name, size_and_hash in writer.seal().items() if name not in unhashed}
     writer.checkpoint.parent.mkdir(exist_ok=True)
-    # An open file, not a path: torch then says why it could not write.
+    # Given an open file instead of a path, torch reports why a write failed.
     with replacing(writer.checkpoint) as temporary, temporary.open("wb") as file:
-        torch.save({**state, "seal": seal}, file)
+        torch.save({**state, "seal": file_hashes}, file)
 
 
 def read(writer: RunWriter) -> State | None:
-    """The state to resume from, mapped into memory; None if there is none. Raises BadInput if it cannot be read."""
+    """Returns the memory-mapped checkpoint, or None if there is none. Raises BadInput if it cannot be read."""
     path = writer.checkpoint
     if not path.exists():
         return None
@@ -75,7 +75,7 @@ def read(writer: RunWriter) -> State | None:
 
 
 def read_if_usable(writer: RunWriter, hardware: Hardware) -> State | None:
-    """The saved state if it passes `check`; otherwise says why it is not used, and returns None."""
+    """Returns the checkpoint if it passes `check`. Otherwise logs the reason and returns None."""
     try:
         check(writer, hardware)
         return read(writer)
@@ -92,8 +92,8 @@ def restore(state: State, model: nn.Module, optimizer: torch.optim.Optimizer) ->
     for group in optimizer.param_groups:
         parameters += group["params"]
     moments = {}
-    for number, saved_moments in state["optimizer"]["state"].items():
-        moments[number] = {key: shard_like(value, parameters[number]) for key, value in saved_moments.items()}
+    for index, saved_moments in state["optimizer"]["state"].items():
+        moments[index] = {key: shard_like(value, parameters[index]) for key, value in saved_moments.items()}
     optimizer.load_state_dict({**state["optimizer"], "state": moments})
 
 
@@ -120,10 +120,11 @@ def _from_trainer(state: State) -> State:
 
 
 def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
-    """The hardware for a run that may have begun: it keeps its precision, dropout and pieces, and does not compile
-    in vain.
+    """Returns `hardware` adjusted to the settings that a partly trained run has recorded.
 
-    A small model that was started on Apple's GPU stays there, although a new run of it would take the CPU.
+    A resumed run keeps its precision, its dropout implementation and its micro-batch splits, and does not retry a
+    compilation that failed. A small model that was started on Apple's GPU stays there, although a new run would use the
+    CPU.
     """
     try:
         recorded = Run(writer.folder).info["hardware"]
@@ -143,10 +144,10 @@ def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
 
 
 def check(writer: RunWriter, hardware: Hardware) -> None:
-    """Raises BadInput if the run cannot resume from its checkpoint on this hardware as if it had never stopped.
+    """Raises BadInput unless the run can resume on this hardware exactly as if it had never stopped.
 
-    The checkpoint and the files that a run resumes with must be as they were saved, and the hardware of the same kind.
-    The first checkpoints of run format 1 have no seal, only their own checksums.
+    The checkpoint and the run's other files must be unchanged, and the hardware must be of the same kind. The earliest
+    checkpoints of run format 1 hold no file hashes, so only their own checksums are verified.
     """
     path = writer.checkpoint
     try:

@@ -1,4 +1,4 @@
-"""Finds the place in a model where a number first stops being finite."""
+"""Finds the module in which a NaN or an infinity first appears."""
 
 import contextlib
 from collections.abc import Iterator
@@ -15,7 +15,8 @@ from actbench.training.runtime.distributed import local
 def watch_finite(model: nn.Module) -> Iterator[list[str]]:
     """Yields a list that receives the name of the first non-finite value computed inside the `with` block.
 
-    A huge but finite output of an activation overflows in a later module, so the largest one is named too.
+    A huge but finite output of an activation may overflow only in a later module, so the activation with the largest
+    output is named too.
     """
     places: list[str] = []
     peaks: dict[Any, float] = {}  # the largest finite output of each activation
@@ -53,6 +54,9 @@ def watch_finite(model: nn.Module) -> Iterator[list[str]]:
 
 
 def _largest(activation: nn.Module) -> str:
-    """The largest magnitude of each coefficient, as in " (|numerator| up to 0.51)"; finite ones can be at fault too."""
+    """Formats each coefficient's largest magnitude, as in " (|numerator| up to 0.51)".
+
+    Coefficients can cause a divergence while they are still finite.
+    """
     sizes = [f"|{name}| up to {local(x.detach()).abs().max():.3g}" for name, x in activation.named_parameters()]
     return f" ({', '.join(sizes)})" if sizes else ""

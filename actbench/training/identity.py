@@ -1,11 +1,12 @@
-"""What names a run. A name is a readable prefix and the hash of an identity: all that the run's result depends on.
+"""Names runs. A name is a readable prefix plus the hash of the run's *identity*: everything its result depends on.
 
     bert-nano-raf-s0-b56e7dc3                        recipe, activation, seed, hash
     bert-nano-raf-s0-b56e7dc3-sst2-all-s1-59fa597f   parent, task, training examples, seed, hash
 
-So the same command finds its finished run again, and a change that alters the result makes a new one. A setting at its
-default is left out, and a new setting therefore changes no name. tests/training/run_names.yaml pins names and defaults.
-legacy/compat.py has the other names under which a stored run may be found. It uses this file, and the plans use both.
+The same command therefore finds its finished run again, and any change that affects the result gives a new run.
+Settings at their default are left out, so adding a setting changes no name. tests/training/run_names.yaml pins the
+names and the defaults. legacy/compat.py lists the older names under which a run may be stored. It imports this file,
+and the planning code imports both.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ if TYPE_CHECKING:
     from actbench.data.tokens.special_tokens import SpecialTokens
 
 Identity = dict[str, Any]  # JSON data
-CodeHashes = Mapping[str, str]  # of the user's activations, by slot
+CodeHashes = Mapping[str, str]  # of the user's activations, by activation site
 
 MAX_NAMED_ACTIVATIONS = 3
 WITHOUT_EFFECT = ("logger", "checkpoint_activations")  # settings of a fine-tuning that change no result
-SAMPLING = "2022-RAFT"  # how examples are drawn: it keeps runs apart from those that sampled 2 N from one order
+SAMPLING = "2022-RAFT"  # names the sampling scheme, to distinguish runs that took 2 N examples from one shuffle
 
 
 def run_name(recipe: Recipe, identity: Identity, code: CodeHashes) -> str:
@@ -62,7 +63,7 @@ def activation_tag(model: BertSection | GptSection) -> str:
 
 
 def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
-    """Returns the `code_hash` of every slot whose activation does not ship with actbench."""
+    """Returns the `code_hash` of every user-defined activation, by activation site."""
     from actbench.legacy.corrected import correction_tags  # it imports torch
 
     hashes = {}
@@ -73,9 +74,12 @@ def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
 
 
 def pretraining_identity(recipe: Recipe, data_hash: str, set_facts: Mapping[str, SetFacts]) -> Identity:
-    """`data_hash` covers the text, its split and the tokenizer. `set_facts` are those of the validation sets."""
+    """Returns the identity of a pre-training run.
+
+    `data_hash` covers the corpus, its split and the tokenizer. `set_facts` describe the extra validation sets.
+    """
     identity: Identity = {"kind": "pretrain", "recipe": recipe.identity(), "data": data_hash}
-    if set_facts:  # what is recorded depends on them, though training does not
+    if set_facts:  # the validation sets affect the recorded results, though not the training
         identity["validation_sets"] = {name: facts["hash"] for name, facts in set_facts.items()}
     return identity
 
@@ -83,9 +87,10 @@ def pretraining_identity(recipe: Recipe, data_hash: str, set_facts: Mapping[str,
 def import_identity(
     recipe: Recipe, file_hashes: Mapping[str, str], special_tokens: SpecialTokens | None, reading: Mapping[str, Any]
 ) -> Identity:
-    """`file_hashes` are those of the checkpoint. They do not cover the settings beside its tokenizer.
+    """Returns the identity of an imported checkpoint.
 
-    So `special_tokens` are given where they are not the usual ones, and `reading` has an unusual normaliser.
+    `file_hashes` cover the checkpoint's files, but not all settings stored beside its tokenizer. So the caller passes
+    `special_tokens` if they are not the usual ones, and a non-default normaliser in `reading`.
     """
     data: dict[str, Any] = dict(file_hashes)
     if special_tokens:
@@ -116,7 +121,7 @@ def finetuning_name(
 
 
 def example_hashes(data: TaskData[Any]) -> dict[str, str]:
-    """Returns what decides a fine-tuning's examples: how they are drawn, and the hash of each split."""
+    """Returns what determines a fine-tuning run's examples: the sampling scheme and the hash of each split."""
     hashes = {"drawing": SAMPLING}
     for split, facts in data.facts["splits"].items():
         hashes[split] = str(facts["examples_sha256"])

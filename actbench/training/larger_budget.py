@@ -26,17 +26,17 @@ def resume_shorter_run(planned: Plan) -> None:
 
     Reports where the run resumes, or why it trains from the start.
     """
-    is_begun = Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists()
-    if is_begun or not is_main_process(planned.hardware):
+    is_started = Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists()
+    if is_started or not is_main_process(planned.hardware):
         return
     runs = planned.folder.parent
     schedule = planned.recipe.schedule
-    begun = [Run(runs / name) for name in sibling_runs(planned.folder) if (runs / name / "run.json").is_file()]
-    shorter = [run for run in begun if _differs_in_budget_alone(run, planned)]
+    siblings = [Run(runs / name) for name in sibling_runs(planned.folder) if (runs / name / "run.json").is_file()]
+    shorter = [run for run in siblings if _differs_in_budget_alone(run, planned)]
     if shorter and (schedule.kind != "constant" or schedule.warmup_fraction):
         log.info(
-            f"{shorter[0].id} differs in its budget alone, but its learning rate depended on that (not with "
-            "schedule.kind=constant and schedule.warmup_fraction=0): training from the start"
+            f"{shorter[0].id} differs in its budget alone, but its learning rate schedule depended on the budget "
+            "(unlike with schedule.kind=constant and schedule.warmup_fraction=0): training from the start"
         )
         return
     states = []
@@ -45,21 +45,24 @@ def resume_shorter_run(planned: Plan) -> None:
         if state is not None:
             states.append((run, state))
     if not states:
-        _say_why_not([run for run in begun if run not in shorter], planned)
+        _log_why_not_resumed([run for run in siblings if run not in shorter], planned)
         return
     run, state = max(states, key=lambda pair: pair[1]["step"])
     with claim(planned.folder) as writer:
-        fused_dropout = bool(run.info["hardware"].get("fused_dropout"))  # the masks stay of one kind
+        fused_dropout = bool(run.info["hardware"].get("fused_dropout"))  # keeps the same kind of dropout masks
         hardware = replace(planned.hardware, fused_dropout=fused_dropout)
         describe_run(replace(planned, hardware=hardware), writer)
         _copy(run, state, planned, writer)
     same_compilation = run.info["hardware"]["compiled"] == planned.hardware.compiled
     rounding = "" if same_compilation else " (only one of the two is compiled, which changes the rounding)"
-    log.info(f"going on from step {state['step']} of {run.id}, which differs in its budget alone{rounding}")
+    log.info(f"resuming from step {state['step']} of {run.id}, which differs in its budget alone{rounding}")
 
 
-def _say_why_not(others: list[Run], planned: Plan) -> None:
-    """Names what keeps the nearest of the other runs from going on. A stopped one is likeliest to be meant."""
+def _log_why_not_resumed(others: list[Run], planned: Plan) -> None:
+    """Logs why the most similar other run cannot be resumed.
+
+    Interrupted runs are preferred, because the user most likely meant one of them.
+    """
     differences = {}
     for run in others:
         with suppress(BadInput):  # damaged, or of another version
@@ -75,15 +78,15 @@ def _say_why_not(others: list[Run], planned: Plan) -> None:
 
 
 def _differences(run: Run, planned: Plan) -> list[str]:
-    """The keys that make a stored run another one than the planned run, as "optimizer.lr (0.001, now 0.002)"."""
+    """Lists the keys in which a stored run differs from the planned run, as "optimizer.lr (0.001, now 0.002)"."""
     left_out = LEFT_OUT | {"checkpoint": True}
     stored = run.recipe.model_dump(mode="json", exclude=left_out)
     wanted = as_recorded(planned.recipe).model_dump(mode="json", exclude=left_out)
     if changed := changes(stored, wanted):
         return [f"{key} ({json.dumps(before)}, now {json.dumps(now)})" for key, (before, now) in changed.items()]
-    # A name also hashes what the recipe only points to.
+    # A run's name also hashes the contents of the files that its recipe refers to.
     contents = {
-        "its text or its tokenizer": run.info["data"]["hash"] != planned.tokens.hash,
+        "its corpus or its tokenizer": run.info["data"]["hash"] != planned.tokens.hash,
         "the code of its activation": run.info["code"] != planned.code,
         "validation.sets": run.recipe.validation.sets != planned.recipe.validation.sets,
     }
@@ -91,13 +94,13 @@ def _differences(run: Run, planned: Plan) -> list[str]:
 
 
 def _state(run: Run, planned: Plan) -> checkpoint.State | None:
-    """The last state of a run with another budget, if the planned run passes through it before its last step."""
+    """Returns the last checkpoint of a run with another budget, if the planned run would train beyond it."""
     writer = RunWriter(run.folder)
     if not writer.checkpoint.exists():
         log.info(f"{run.id} differs in its budget alone, but its checkpoint is gone")
         return None
     if run.recipe.context_length != planned.recipe.context_length:
-        log.info(f"{run.id} differs in its budget alone, but it has not kept its parent's positions")
+        log.info(f"{run.id} differs in its budget alone, but it has not kept its parent's context length")
         return None
     # The budget decides whether a run is worth compiling, so the two may differ in that.
     hardware = replace(planned.hardware, compiled=run.info["hardware"]["compiled"])
@@ -109,7 +112,7 @@ def _state(run: Run, planned: Plan) -> checkpoint.State | None:
 
 
 def _differs_in_budget_alone(run: Run, planned: Plan) -> bool:
-    """Whether the run is the planned one with another budget. How often it saved checkpoints does not matter."""
+    """Whether the run differs from the planned run only in its budget. The checkpoint interval is ignored."""
     try:
         recorded = run.info["recipe"]
         budget = BudgetSection.model_validate(recorded["budget"])
@@ -123,8 +126,8 @@ def _differs_in_budget_alone(run: Run, planned: Plan) -> bool:
 
 
 def _copy(run: Run, state: checkpoint.State, planned: Plan, writer: RunWriter) -> None:
-    """Copies the metrics and the state, without what was done only because the smaller budget ended."""
-    # A run logs and validates at its last step in any case. The longer run does so there only if it is due.
+    """Copies the metrics and the checkpoint, without the rows that were logged only because the shorter run ended."""
+    # Every run logs and validates at its last step. The longer run does so at that step only if its intervals say so.
     last_step = state["step"]
     is_logging_due = last_step % planned.recipe.logging.every_steps == 0
     is_validation_due = last_step % planned.recipe.validation.every_steps == 0

@@ -1,4 +1,7 @@
-"""What a model has from the runs that it was trained further from. Reports ask too, so this must not import torch."""
+"""Finds what a model inherits from the runs that it was initialised from.
+
+Reports use this file too, so it must not import torch.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,7 +15,7 @@ from actbench.store.lineage import lineage, parent_of
 
 
 def origin_of(run: Run) -> dict[str, Any]:
-    """The source and licence of the pretrained checkpoint that the run is or was trained from; empty if unknown."""
+    """Returns the source and licence of the pretrained checkpoint that the run derives from; empty if unknown."""
     if run.kind == "finetune":
         with suppress(BadInput, OSError):
             return origin_of(Run(run.folder.parent / run.info["parent"]))
@@ -22,9 +25,9 @@ def origin_of(run: Run) -> dict[str, Any]:
 
 
 def sequences_read(recipe: Recipe, data: Mapping[str, Any], runs: Path) -> int:
-    """How far the runs that the recipe starts from have got in its own order of sequences; 0 if none has that order.
+    """Returns how far the recipe's ancestor runs advanced in its data order; 0 if none of them used that order.
 
-    `data` are the facts of the recipe's tokens. An order follows from the seed and the number of sequences alone.
+    `data` describes the recipe's tokenised corpus. The data order depends only on the seed and the number of sequences.
     """
     parent = parent_of(recipe, runs)
     if parent is None:
@@ -40,7 +43,7 @@ def sequences_read(recipe: Recipe, data: Mapping[str, Any], runs: Path) -> int:
 
 
 def first_sequence(recipe: Recipe) -> int:
-    """The position in the order of sequences at which the recipe's training begins."""
+    """Returns the position in the data order at which the recipe's training begins."""
     return (recipe.start.skipped_sequences or 0) if recipe.start else 0
 
 
@@ -50,4 +53,4 @@ def _training_sizes(data: Mapping[str, Any]) -> set[tuple[int | None, int]]:
         return {(index, part["splits"]["train"]["tokens"]) for index, part in enumerate(data["parts"])}
     if "splits" in data:
         return {(None, data["splits"]["train"]["tokens"])}
-    return set()  # a Trainer's checkpoint that was imported without its text
+    return set()  # a Trainer's checkpoint that was imported without its corpus

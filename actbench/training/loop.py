@@ -1,7 +1,7 @@
 """The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save.
 
-Begin with `Loop.run` and `Loop.train_step`. The rules of a step are in module.py.
-The fallback from the compiler is in runtime/compiler_guard.py.
+Begin with `Loop.run` and `Loop.train_step`. The parts of a training step are defined in module.py.
+The fallback from torch.compile to eager mode is in runtime/compiler_guard.py.
 """
 
 import contextlib
@@ -31,7 +31,7 @@ from actbench.training.module import RecipeModule
 from actbench.training.optimization.muon import muon_dtype
 from actbench.training.runtime.compiler_guard import CompilerGuard
 from actbench.training.runtime.distributed import average_unsharded_gradients
-from actbench.training.runtime.footprint import possible_pieces
+from actbench.training.runtime.footprint import possible_oom_splits
 from actbench.training.runtime.hardware import Hardware
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.runtime.machine import is_out_of_memory, use_huge_pages
@@ -40,16 +40,16 @@ from actbench.training.trainer.module import TrainingModule as TrainingModule  #
 
 
 class Loop(ABC):
-    """Trains a model by a recipe. Pre-training and fine-tuning define their batches, and what they log and validate.
+    """Trains a model according to a recipe. Subclasses define the batches, the logging and the validation.
 
     Batches and all randomness depend only on the seed and the step, so a resumed run is bit-identical wherever the
     kernels are deterministic.
     """
 
-    saves_regularly = True  # and not only after a signal
+    saves_regularly = True  # if False, a checkpoint is saved on a signal but not at regular intervals
     saves_on_failure = True
     how_to_resume = "--resume continues from there"
-    compile_key = "hardware.compile"  # the user's name for that setting
+    compile_key = "hardware.compile"  # the setting that turns compilation on, as error messages name it
     loggers: Sequence[Logger] = ()
 
     def __init__(self, module: RecipeModule, fabric: Fabric, writer: RunWriter, hardware: Hardware):
@@ -58,8 +58,8 @@ class Loop(ABC):
         self.fabric = fabric
         self.writer = writer
         self.module = module
-        module.pieces = hardware.pieces
-        self.recorded_hardware = hardware  # as run.json has it
+        module.oom_splits = hardware.pieces
+        self.recorded_hardware = hardware  # as recorded in run.json
         self.model: Any = module.model
         use_fused_dropout(self.model, hardware.fused_dropout)
         if hardware.strategy != "fsdp":  # FSDP moves a block at a time: the whole model may not fit
@@ -67,12 +67,14 @@ class Loop(ABC):
         self.compiler = CompilerGuard(module, fabric, hardware, self.compile_key)
         module.muon_dtype = muon_dtype(hardware.device, hardware.precision)
         self.optimizer = module.configure_optimizers()
-        # The weights whose gradients are sparse, which AdamW does not take. Only fine-tuning has one.
-        self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
-        self.step, self.seconds = 0, 0.0  # of training, without validation
+        # AdamW does not accept sparse gradients, so `forward_backward` makes these dense. Only fine-tuning has any.
+        self.sparse_weights = [
+            part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse
+        ]
+        self.step, self.seconds = 0, 0.0  # the seconds count training only, not validation
         self.start_up = 0.0  # seconds of a process's first step and of steps that compile; not part of the budget
-        # None unless a validation is due. Then it has the gradients of the activations' coefficients, for its record.
-        self.pending_validation: Gradients | None = None
+        self.validation_due = False
+        self.coefficient_grads: Gradients = {}  # of the activations' coefficients; the due validation records them
 
     @abstractmethod
     def describe(self) -> None:
@@ -84,15 +86,15 @@ class Loop(ABC):
 
     @abstractmethod
     def micro_batches(self, step: int) -> list[Batch]:
-        """The batch of a step, in at most `batch.accumulate` parts."""
+        """Returns the batch of a step as at most `batch.accumulate` micro-batches."""
 
     @abstractmethod
     def log(self, grad_norm: Tensor) -> None:
         """Records the losses since the last call, and the norm of the last gradient before clipping."""
 
     @abstractmethod
-    def validate(self, coefficient_gradients: Gradients) -> None:
-        """Measures the model and records the result. A signal may interrupt it before it has recorded anything."""
+    def validate(self, coefficient_grads: Gradients) -> None:
+        """Evaluates the model and records the result. A signal may interrupt this before anything is recorded."""
 
     def write(self, row: Row) -> None:
         """Adds a row to metrics.jsonl and sends it to the loggers."""
@@ -107,7 +109,7 @@ class Loop(ABC):
     def train(self, state: checkpoint.State | None) -> None:
         """Trains a run to its end, from a saved state if there is one.
 
-        Raises Diverged for numbers that are not finite, and Interrupted after a signal, with the state saved.
+        Raises Diverged on a NaN or an infinity. After a signal, saves a checkpoint and raises Interrupted.
         """
         if state is not None:
             self.restore(state)
@@ -137,23 +139,24 @@ class Loop(ABC):
     def run(self, stop: Stop) -> None:
         """Trains until the budget is used up. Raises Interrupted after a signal, with the state saved."""
         recipe = self.recipe
-        self._validate_if_pending(stop)
+        self._validate_if_due(stop)
         first_step = self.step + 1
         while self.progress < 1:
             began, n_compilations = time.perf_counter(), self.compiler.n_compilations
-            grad_norm, coefficient_gradients = self.train_step()
+            grad_norm, coefficient_grads = self.train_step()
             is_start_up = self.step == first_step or self.compiler.n_compilations > n_compilations
             signal = self._end_step(began, stop, is_start_up=is_start_up)
 
             if self._due(recipe.logging.every_steps):
                 self.log(grad_norm)
             if self._due(recipe.validation.every_steps):
-                self.pending_validation = coefficient_gradients  # after a signal, the resumed run makes up for it
+                self.validation_due = True  # if a signal stops the run first, the resumed run validates
+                self.coefficient_grads = coefficient_grads
             if self.hardware != self.recorded_hardware:
                 self._record_hardware()
             if signal:
                 self._interrupt(signal)
-            self._validate_if_pending(stop)
+            self._validate_if_due(stop)
             if self.saves_regularly and self._due(recipe.checkpoint.every_steps):
                 self.save()
 
@@ -165,74 +168,75 @@ class Loop(ABC):
         module, optimizer = self.module, self.optimizer
         batches = self.fabric.to_device(self.micro_batches(self.step))
         module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets learning rates
-        self.compute_gradients(batches)  # by `forward_backward`
-        coefficient_gradients = gradients(self.model) if self._may_validate_after_step else {}
+        self.compute_gradients(batches)  # calls `forward_backward`
+        coefficient_grads = gradients(self.model) if self._may_validate_after_step else {}
         grad_norm = module.clip(optimizer)
         if grad_norm is None:
             self._fail_step(batches)
         module.take_step(optimizer)
         self.step += 1
-        return grad_norm, coefficient_gradients
+        return grad_norm, coefficient_grads
 
     def compute_gradients(self, batches: list[Batch]) -> None:
-        """Calls `forward_backward`. For as long as memory runs out, it splits the micro-batches and tries again."""
+        """Calls `forward_backward`. After each out-of-memory error, splits the micro-batches further and retries."""
         n_losses = len(self.module.losses)
         while True:
             try:
                 return self._run_passes(self.split(batches))
             except (RuntimeError, MemoryError) as error:
-                finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.module.pieces]
+                finer = [splits for splits in possible_oom_splits(self.recipe) if splits > self.module.oom_splits]
                 if not is_out_of_memory(error) or not finer:
                     raise
-            # Only here, after the except clause, has the error let go of the tensors of the failed pass.
+            # The exception keeps the failed pass's tensors alive until the except clause ends.
             self.compiler.discard_passes(n_losses, "out of memory")
-            self.module.pieces = finer[0]
+            self.module.oom_splits = finer[0]
             log.info(f"out of memory at step {self.step + 1}: splitting each micro-batch into {finer[0]} smaller ones")
 
     def split(self, batches: list[Batch]) -> list[Batch]:
-        """Each micro-batch as `pieces` smaller ones. They stay whole, unless memory is short."""
-        return split_batches(batches, self.module.pieces)
+        """Splits each micro-batch into `oom_splits` smaller ones. That number is 1 unless memory is short."""
+        return split_batches(batches, self.module.oom_splits)
 
     def _run_passes(self, batches: list[Batch]) -> None:
-        """Calls `forward_backward`, uncompiled if the compiler fails."""
-        # The compiler starts anew when the batches' size or keys change, or when frozen parameters begin to learn.
-        n_learning = sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
-        graph_key = (self.module.pieces, list(batches[0].keys()), n_learning)
+        """Calls `forward_backward`, falling back to eager mode if compilation fails."""
+        # torch.compile recompiles when the batches' size or keys change, or when frozen parameters become trainable.
+        n_trainable_groups = sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
+        graph_key = (self.module.oom_splits, list(batches[0].keys()), n_trainable_groups)
         self.compiler.run_step(partial(self.forward_backward, batches), graph_key, self.step)
 
     @property
-    def _first_pass(self) -> int:
-        """The number of this step's first forward pass."""
-        return self.step * self.recipe.batch.accumulate * self.module.pieces
+    def _first_forward_index(self) -> int:
+        """The index of this step's first forward pass, counted from the start of training."""
+        return self.step * self.recipe.batch.accumulate * self.module.oom_splits
 
     def forward_backward(self, batches: Sequence[Batch]) -> None:
         """Accumulates the gradients of the micro-batches of this step."""
-        wrapped = self.compiler.wrapped  # the module, within what Fabric needs for several processes
-        first = self._first_pass
-        # In a mixture of experts, the loss of each part of a batch may depend on the experts' load in all its parts.
-        splits_experts_batch = self.module.pieces > 1 and getattr(self.recipe.model, "moe", None)
+        wrapped = self.compiler.wrapped  # the module in Fabric's wrapper for distributed training
+        first = self._first_forward_index
+        # In a mixture of experts, the load-balancing loss of each micro-batch may depend on the experts' load over the
+        # whole batch.
+        splits_experts_batch = self.module.oom_splits > 1 and getattr(self.recipe.model, "moe", None)
         if self.recipe.needs_expert_load_pass or splits_experts_batch:
             with self.fabric.autocast():
                 self.module.measure_expert_loads(batches, first)
-        for number, batch in enumerate(batches, start=first):
+        for forward_index, batch in enumerate(batches, start=first):
             defers_sync = self.recipe.hardware.strategy == "ddp" and batch is not batches[-1]
             with self.fabric.no_backward_sync(wrapped, enabled=defers_sync):
                 with self.fabric.autocast():
-                    loss = wrapped.training_step(batch, number)
+                    loss = wrapped.training_step(batch, forward_index)
                 self.fabric.backward(loss / len(batches))
-        for weight in self.sparse:
+        for weight in self.sparse_weights:
             weight.grad = None if weight.grad is None else weight.grad.to_dense()
         if self.recipe.hardware.strategy == "fsdp":
             average_unsharded_gradients(self.model, self.world)
 
     @property
     def _may_validate_after_step(self) -> bool:
-        """Under a budget in minutes, any step may turn out to be the last."""
+        """Whether a validation may follow this step. With a budget in minutes, any step may be the last."""
         step = self.step + 1
         return self.recipe.total_steps in (None, step) or step % self.recipe.validation.every_steps == 0
 
     def _end_step(self, began: float, stop: Stop, *, is_start_up: bool) -> int:
-        """Counts the step's time. Returns the number of a signal that any process has got, or 0."""
+        """Adds up the step's time. Returns the number of a signal that any process has received, or 0."""
         if is_start_up and self.compiler.is_compiling and self.fabric.device.type == "cpu":
             use_huge_pages()
         # All processes must agree: their clocks differ, and a signal may reach only one of them.
@@ -243,14 +247,18 @@ class Loop(ABC):
 
     @property
     def hardware(self) -> Hardware:
-        """What the run trains with now. It may have given up compiling, or have split its batches further."""
-        hardware = replace(self.compiler.hardware, pieces=self.module.pieces)
+        """The current hardware settings. Since the start, compilation may have failed or the splits increased."""
+        hardware = replace(self.compiler.hardware, pieces=self.module.oom_splits)
         return replace(hardware, compiled=False, compile_failed=True) if self.compiler.has_failed else hardware
 
     def _record_hardware(self) -> None:
-        """Corrects run.json. A checkpoint refuses a changed run.json, so it is first saved without that file's hash."""
+        """Updates the hardware settings in run.json.
+
+        A run cannot resume if run.json does not match the hash in its checkpoint. An existing checkpoint is therefore
+        first replaced by one without that hash.
+        """
         if self.world.on_rank_zero(self.writer.checkpoint.exists):
-            self.save(unsealed=["run.json"])
+            self.save(unhashed=["run.json"])
         record = self.writer.folder / "run.json"
         self.world.on_rank_zero(
             lambda: write_json(record, {**Run(record.parent).info, "hardware": self.hardware.facts()})
@@ -260,11 +268,12 @@ class Loop(ABC):
     def _due(self, every_steps: int) -> bool:
         return self.step % every_steps == 0 or self.progress >= 1
 
-    def _validate_if_pending(self, stop: Stop) -> None:
-        if self.pending_validation is not None:
+    def _validate_if_due(self, stop: Stop) -> None:
+        if self.validation_due:
             with self.interruptible(stop):
-                self.validate(self.pending_validation)
-            self.pending_validation = None
+                self.validate(self.coefficient_grads)
+            self.validation_due = False
+            self.coefficient_grads = {}
 
     @contextlib.contextmanager
     def interruptible(self, stop: Stop) -> Iterator[None]:
@@ -282,20 +291,23 @@ class Loop(ABC):
         raise Interrupted(signal, f"stopped at step {self.step}; {self.how_to_resume}")
 
     def _fail_step(self, batches: list[Batch]) -> NoReturn:
-        """Ends the run without taking the step, whose gradient is not finite."""
+        """Raises Diverged instead of taking a step whose gradient is not finite."""
         batches = self.split(batches)
 
         def replay() -> None:
-            for number, batch in enumerate(batches, start=self._first_pass):
+            for forward_index, batch in enumerate(batches, start=self._first_forward_index):
                 with self.fabric.autocast():
-                    loss = self.module.training_step(batch, number)
+                    loss = self.module.training_step(batch, forward_index)
                 loss.backward()
 
         del self.module.losses[-len(batches) :]
         self.fail(f"the loss or its gradient is no longer finite at step {self.step + 1}", replay)
 
     def fail(self, message: str, compute: Callable[[], object]) -> NoReturn:
-        """Saves the state if its weights are finite, and raises Diverged with the place where `compute` is not."""
+        """Raises Diverged, naming the place where `compute` first gives a non-finite value.
+
+        With `saves_on_failure`, first saves a checkpoint if the weights are still finite.
+        """
         saved = ""
         if self.saves_on_failure and self.step:
             with contextlib.suppress(RunFailed):  # the last checkpoint stays
@@ -312,20 +324,21 @@ class Loop(ABC):
             "step": self.step,
             "seconds": self.seconds,
             "start_up": self.start_up,
-            "unvalidated": self.pending_validation,
+            "unvalidated": self.coefficient_grads if self.validation_due else None,
         }
 
-    def save(self, unsealed: Collection[str] = ()) -> None:
-        """Saves the state, as `checkpoint.save` does. Raises Diverged rather than save weights that are not finite."""
+    def save(self, unhashed: Collection[str] = ()) -> None:
+        """Saves a checkpoint with `checkpoint.save`. Raises Diverged, and saves nothing, if a weight is not finite."""
         losses = self.world.all_gather([loss.cpu() for loss in self.module.losses])
         progress = {**self.state(), "losses": losses}
-        checkpoint.save(self.writer, self.model, self.optimizer, self.world, progress, unsealed)
+        checkpoint.save(self.writer, self.model, self.optimizer, self.world, progress, unhashed)
 
     def restore(self, state: checkpoint.State) -> None:
         """Restores a saved state."""
         self.step = state["step"]
         self.seconds = state["seconds"]
-        self.pending_validation = state.get("unvalidated")
+        self.validation_due = state.get("unvalidated") is not None
+        self.coefficient_grads = state.get("unvalidated") or {}
         self.start_up = state.get("start_up", 0.0)
         self.module.losses = [loss.to(self.fabric.device) for loss in state["losses"][self.world.rank]]
         checkpoint.restore(state, self.model, self.optimizer)

@@ -1,15 +1,15 @@
-"""The LightningModule around a model. It holds the rules of a training step, each of them once:
+"""The LightningModule that wraps a model. It defines each part of a training step, in this one place:
 
-    begin_step      sets the learning rates, and unfreezes what is due
-    training_step   gives the loss of a micro-batch; the caller accumulates its gradient
+    begin_step      sets the learning rates, and unfreezes parameters whose time has come
+    training_step   returns the loss of a micro-batch; the caller accumulates its gradient
     clip            clips the gradients
     take_step       updates the weights
 
 The commands call these from loop.py. For Lightning's Trainer, `TrainingModule` in trainer/module.py adds the hooks
 that call them.
 
-The calls for *whitening* do nothing unless a recipe asks for it, or swaps an activation into a trained model. They
-rescale the steps of that activation's coefficients: see activations/whitening.py.
+*Whitening* preconditions the updates of an activation's coefficients (see activations/whitening.py). The calls for it
+do nothing unless the recipe enables it, or swaps an activation into a trained model.
 """
 
 import math
@@ -37,17 +37,17 @@ Autocast = Callable[[], AbstractContextManager[Any]]
 
 
 def own_loss(model: nn.Module, batch: Batch) -> Tensor:
-    """The loss that a language model computes itself, if its batch has targets."""
+    """Returns `model(**batch)`: the loss that a language model computes itself when the batch has targets."""
     loss: Tensor = model(**batch)
     return loss
 
 
 class RecipeModule(pl.LightningModule):
-    """A model with its loss, and its recipe's optimiser, schedule and clipping.
+    """Wraps a model with its loss function and the recipe's optimiser, learning rate schedule and gradient clipping.
 
-    Under Lightning's Trainer, use its subclass `TrainingModule`.
+    With Lightning's Trainer, use the subclass `TrainingModule`.
 
-    `losses` has a tensor for each micro-batch since the last log: the loss, then the routers' losses, if there are any.
+    `losses` holds one tensor per micro-batch since the last log: the loss, followed by any router losses.
     """
 
     def __init__(
@@ -63,24 +63,27 @@ class RecipeModule(pl.LightningModule):
         self.compute_loss = loss
         self.world = world
         self.losses: list[Tensor] = []
-        self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
+        self.expert_loads: list[Tensor] | None = None  # one per router, averaged over the whole step
         self.muon_dtype = torch.float32  # of Muon's matrix products; see `muon_dtype` in optimization/muon.py
-        self.pieces = 1  # forward passes for each micro-batch, which is split if it does not fit into memory
+        self.oom_splits = 1  # forward passes per micro-batch; above 1 if a micro-batch does not fit into memory
 
     def setup(self, stage: str) -> None:
-        """Only a Trainer calls this, and it would train without the schedule and the clipping."""
+        """Raises TypeError. Only a Trainer calls this hook, and it would train without the schedule and clipping."""
         raise TypeError("under a Trainer, use actbench.training.loop.TrainingModule instead of RecipeModule")
 
     def configure_optimizers(self) -> torch.optim.AdamW:
-        """AdamW, or Muon beside it, with the recipe's groups of parameters."""
+        """Returns AdamW, or Muon combined with AdamW, with the recipe's parameter groups."""
         return make_optimizer(self.model, self.recipe.optimizer, self.muon_dtype)
 
     def begin_step(
         self, optimizer: Optimizer, step: int, progress: float, batch: Batch, autocast: Autocast = nullcontext
     ) -> None:
-        """Readies the optimiser for a step, given the budget's used share and the step's first micro-batch."""
+        """Prepares the optimiser for a step: unfreezes parameters, sets the learning rates and measures whitening.
+
+        `progress` is the fraction of the budget used so far, and `batch` is the step's first micro-batch.
+        """
         unfreeze(optimizer, step)
-        # The rate is that of the middle of the step, so that neither the first nor the last step has rate zero.
+        # The schedule is read at the middle of the step, so that the first and last learning rates are not zero.
         half_a_step = 0.5 / self.recipe.total_steps if self.recipe.total_steps else 0.0
         set_learning_rates(optimizer, self.recipe.schedule, progress + half_a_step)
         set_eps(optimizer, self.recipe.optimizer, step)
@@ -92,7 +95,7 @@ class RecipeModule(pl.LightningModule):
         measure_whitening(self.model, optimizer, step, batch, forward, self.world)
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
-        """The loss of a micro-batch, with the routers' losses. `batch_index` counts from the start of training."""
+        """Returns a micro-batch's loss plus any router losses. `batch_index` counts from the start of training."""
         self.seed_forward(batch_index)
         loss = self.compute_loss(self.model, batch)
         total, router_losses = with_router_losses(loss, self._routers, self.world.average, self.expert_loads)
@@ -100,42 +103,43 @@ class RecipeModule(pl.LightningModule):
         return total
 
     def clip(self, optimizer: Optimizer) -> Tensor | None:
-        """Clips the gradients. Returns the norm of the weights' gradient before that; None if any is not finite."""
+        """Clips the gradients. Returns the weights' gradient norm before clipping; None if any norm is not finite."""
         whiten_gradients(optimizer)
         limit = self.recipe.optimizer.clip_norm or float("inf")
         norms = [clip_gradients(part, limit) for part in self._clipped_together]  # the weights come first
         return norms[0] if all(math.isfinite(norm) for norm in norms) else None
 
     def take_step(self, optimizer: Optimizer) -> None:
-        """Updates the weights by the clipped gradients, and clears those."""
+        """Updates the weights with the clipped gradients, then clears the gradients."""
         with whitened_step(optimizer):
             optimizer.step()
         optimizer.zero_grad()
 
     def seed_forward(self, number: int) -> None:
-        """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
-        micro_batch, piece = divmod(number, self.pieces)
-        # Dropout must not depend on how a micro-batch is split. So each process and piece gets a slice of one mask.
-        rank, slices = self.world.rank * self.pieces + piece, self.world.size * self.pieces
+        """Seeds dropout and torch's generator from the run's seed and `number`, the index of the forward pass."""
+        micro_batch_index, split_index = divmod(number, self.oom_splits)
+        # Dropout must not depend on how a micro-batch is divided, so each process and split gets a slice of one mask.
+        rank = self.world.rank * self.oom_splits + split_index
+        slices = self.world.size * self.oom_splits
         if any(dropout.p for dropout in self._dropouts):
-            set_keys(self.model, self.recipe.seed, micro_batch, rank, slices)
-        seed_generators(self.recipe.seed * 1_000_003 + micro_batch, next(self.parameters()).device)
+            set_keys(self.model, self.recipe.seed, micro_batch_index, rank, slices)
+        seed_generators(self.recipe.seed * 1_000_003 + micro_batch_index, next(self.parameters()).device)
 
     def measure_expert_loads(self, batches: Sequence[Batch], first: int) -> None:
-        """Measures the experts' load over a step, given as micro-batches from number `first` on.
+        """Measures the experts' load over a step's micro-batches. `first` is the index of the first forward pass.
 
-        The load-balancing loss is a product of means over the step, so the gradient of each micro-batch needs the load
-        of all. Gradients are on, or compiled blocks would be compiled twice.
+        The load-balancing loss is a product of means over the whole step, so each micro-batch's gradient depends on the
+        load in all micro-batches. Autograd stays enabled, because compiled blocks would otherwise be compiled twice.
         """
         loads = []
-        for number, batch in enumerate(batches, start=first):
-            self.seed_forward(number)
+        for forward_index, batch in enumerate(batches, start=first):
+            self.seed_forward(forward_index)
             self.compute_loss(self.model, batch)
             loads.append([decision.load for decision in take_decisions(self.model).values()])
         self.expert_loads = [torch.stack(router_loads).mean(0) for router_loads in zip(*loads, strict=True)]
         self.world.average(self.expert_loads)
 
-    # Each step needs these parts. Searching a tiny model for them each time would show in its speed.
+    # These are cached, because searching the model in every step would measurably slow down a tiny model.
 
     @cached_property
     def _dropouts(self) -> list[Dropout]:

@@ -1,4 +1,4 @@
-"""Further training never validates on text that an earlier run of the same model was trained on."""
+"""Ensures that continued pre-training never validates on data that an earlier run of the model was trained on."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -24,9 +24,9 @@ from actbench.store.lineage import parent_of
 
 
 def prepare_with_parent(recipe: Recipe, runs: Path) -> tuple[Recipe, TokenData, dict[str, ValidationSet]]:
-    """As `prepare_recipe`, but a corpus that the run to start from has read keeps that run's split.
+    """Like `prepare_recipe`, but keeps the train/validation split of an ancestor run that used the same corpus.
 
-    Also returns the recipe with that split. Raises BadInput for validation text that the model was trained on.
+    Also returns the recipe with that split. Raises BadInput if the model was trained on the validation data.
     """
     parent = parent_of(recipe, runs)
     if parent is None:
@@ -53,20 +53,24 @@ def _with_fraction_of(run: Run, recipe: Recipe) -> Recipe:
     fraction = run.recipe.validation.fraction
     if fraction != recipe.validation.fraction:
         change = f"validation.fraction {fraction:g}, not {recipe.validation.fraction:g}"
-        log.log(NOTICE, f"using the split of {run.id}, which has read this corpus: {change}")
+        log.log(NOTICE, f"using the split of {run.id}, which was trained on this corpus: {change}")
     return recipe.model_copy(update={"validation": recipe.validation.model_copy(update={"fraction": fraction})})
 
 
 def _has_same_corpus(run: Run, recipe: Recipe, sources: list[dict[str, Any]]) -> bool:
-    """Whether the recipe reads the run's texts in the same way, wherever the files are now."""
-    with_its_corpus = recipe.model_copy(update={"corpus": run.recipe.corpus})  # the run's own identity needs its code
+    """Whether the recipe uses the run's corpus with the same settings, even if the files have moved."""
+    # Computing the run's own identity would need its activation's code.
+    with_its_corpus = recipe.model_copy(update={"corpus": run.recipe.corpus})
     is_read_alike = with_its_corpus.identity().get("corpus") == recipe.identity().get("corpus")
     has_own_split = any(map(held_out_files, sources))
     return is_read_alike and not has_own_split and texts_of(run) == training_texts(sources)
 
 
 def _with_split_of(run: Run, tokens: TokenData) -> TokenData:
-    """Returns the run's own tokens if only their split is clean: under `max_tokens`, its tokenizer had a say in it."""
+    """Returns the run's own tokens if `tokens` would validate on its training data and its own would not.
+
+    The two splits can differ because, with `max_tokens`, a split depends on the tokenizer.
+    """
     share = _held_out_share(run, tokens)
     if share is None or share <= TOLERATED_SHARE:
         return tokens
@@ -88,14 +92,19 @@ def _share_of_set(run: Run, text: ValidationSet) -> float | None:
 
 
 def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -> None:
-    """`shares` are those of each validation text, by its key, that the run was trained on."""
+    """Raises BadInput if the run was trained on the validation data, or used this corpus and that cannot be checked.
+
+    `shares` maps the key of each validation set to the fraction of it that the run was trained on, or None if unknown.
+    """
     for key, share in shares.items():
         if share is not None and share > TOLERATED_SHARE:
-            message = f"{run.id} was trained on {share:.0%} of the validation text"
-            hint = "validate on other text, as a valid.txt beside train.txt; to add text to its corpus, use a mixture"
+            message = f"{run.id} was trained on {share:.0%} of the validation data"
+            hint = "validate on other data, such as a valid.txt beside train.txt; to extend the corpus, use a mixture"
             raise BadInput(Problem(message, key=key, hint=hint))
     if is_relative and shares["corpus"] is None:
-        message = f"{run.id} has read a part of this corpus, and its own corpus is needed to tell which text"
+        message = f"{run.id} was trained on part of this corpus, and its own corpus is needed to find which part"
         raise BadInput(Problem(message, key="corpus", hint="restore that corpus, or copy the cache that has it"))
     if None in shares.values():
-        log.log(NOTICE, f"the corpus of {run.id} is not on this machine, so it is not searched for validation text")
+        log.log(
+            NOTICE, f"the corpus of {run.id} is not on this machine, so overlap with validation data is not checked"
+        )

@@ -34,7 +34,7 @@ FLOPS = {"cpu": 2.5e10, "cuda": 1e14}  # rough FLOP/s in eager mode
 
 
 class PartUse(TypedDict):
-    """How much of one part of a mixture a run reads."""
+    """How much of one corpus in a mixture a run trains on."""
 
     weight: float
     sequences: int
@@ -66,7 +66,7 @@ class RunFacts(TypedDict):
 
 @dataclass(frozen=True)
 class Plan:
-    """A run that could start: its recipe, tokens and folder, the size of its model, and its hardware."""
+    """Everything needed to start a run: its recipe, tokens and folder, the size of its model, and its hardware."""
 
     recipe: Recipe
     tokens: TokenData
@@ -75,23 +75,23 @@ class Plan:
     hardware: Hardware
     stream: TrainingStream
     validation: Sequences
-    sets: dict[str, Sequences] = field(default_factory=dict)  # other texts to validate on, by name
+    sets: dict[str, Sequences] = field(default_factory=dict)  # extra validation sets, by name
     set_facts: dict[str, SetFacts] = field(default_factory=dict)
-    code: dict[str, str] | None = None  # the hashes of the user's activations that `folder` was named by
+    code: dict[str, str] | None = None  # the hashes of the user's activations that went into the name of `folder`
 
     def micro_batches(self, step: int) -> list[Batch]:
-        """The training batch of a step, in `batch.accumulate` parts."""
+        """Returns the training batch of a step as `batch.accumulate` micro-batches."""
         count = self.recipe.batch.accumulate
-        return [self.stream.batch(step * count + number) for number in range(count)]
+        return [self.stream.batch(step * count + index) for index in range(count)]
 
     def validation_batches(self, name: str | None = None) -> Iterator[Batch]:
-        """The sequences that the run validates on, held out or of a named set."""
+        """Returns the batches of the held-out split, or of the validation set called `name`."""
         sequences = self.validation if name is None else self.sets[name]
-        at_once = self.stream.batch_size // self.hardware.processes // self.hardware.pieces  # as in training
-        return fixed_batches(sequences, at_once, self.recipe.validation.sequences)
+        batch_size = self.stream.batch_size // self.hardware.processes // self.hardware.pieces  # as in training
+        return fixed_batches(sequences, batch_size, self.recipe.validation.sequences)
 
     def mixture(self, steps: int) -> dict[str, PartUse] | None:
-        """How much of each mixture part, by index, is read in `steps` steps; None without a mixture."""
+        """Returns how much of each corpus in the mixture `steps` steps use, by index; None without a mixture."""
         order = self.stream.order
         if not isinstance(order, Mixed):
             return None
@@ -99,8 +99,10 @@ class Plan:
         after = order.samples_before(self.stream.first + steps * self.recipe.batch.sequences)
         counts = [end - start for start, end in zip(before, after, strict=True)]
         parts: dict[str, PartUse] = {}
-        for number, (weight, count, length) in enumerate(zip(self.tokens.weights, counts, order.lengths, strict=True)):
-            parts[str(number)] = {"weight": weight, "sequences": count, "epochs": count / length}
+        for part_index, (weight, count, length) in enumerate(
+            zip(self.tokens.weights, counts, order.lengths, strict=True)
+        ):
+            parts[str(part_index)] = {"weight": weight, "sequences": count, "epochs": count / length}
         return parts
 
     def facts(self) -> PlanFacts:
@@ -128,9 +130,9 @@ class Plan:
 
 
 def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
-    """Prepares the tokens and everything else that is known before training. Raises BadInput where it cannot run.
+    """Tokenises the corpus and works out all else that is known before training. Raises BadInput if it cannot run.
 
-    With `shares_code`, compiling pays however short the run is, because other runs use the same code.
+    Pass `shares_code=True` if other runs will reuse the compiled code. Compiling then pays off even for a short run.
     """
     hardware = choose(recipe.hardware, recipe.model.d_model)
     if recipe.hardware.precision not in ("auto", hardware.precision):
@@ -140,7 +142,7 @@ def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
     check_zero_start(recipe)
     refusal = _refusal_of_new_run(recipe, runs)
     if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
-        log.warning("optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
+        log.warning("optimizer.activation_overrides of the pooler have no effect: only fine-tuning trains it")
 
     recipe, tokens, texts = prepare_with_parent(recipe, runs)
     set_facts = {name: text.facts for name, text in texts.items()}
@@ -164,17 +166,17 @@ def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
 
 def model_size(recipe: Recipe, vocab_size: int) -> ModelSize:
     """Returns the parameters and FLOPs of the recipe's model, as a run records them."""
-    flops = size(recipe.model, vocab_size, recipe.batch.length)["flops_per_token"]  # of the sequences in training
+    flops = size(recipe.model, vocab_size, recipe.batch.length)["flops_per_token"]  # at the training sequence length
     return cast(ModelSize, size(recipe.model, vocab_size, recipe.context_length) | {"flops_per_token": flops})
 
 
 def _with_new_batches(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> Recipe:
-    """Further training continues after the sequences that its parent has read, if it has the same order."""
+    """Makes continued pre-training skip the sequences that its ancestors trained on, if the data order is the same."""
     n_read = sequences_read(recipe, tokens.facts, runs)
     if recipe.start is None or n_read <= first_sequence(recipe):
         return recipe
     stored = compat.folder_of(recipe, runs, tokens, set_facts)
-    if Run(stored).manifest is None and RunWriter(stored).checkpoint.exists():  # it resumes as it has begun
+    if Run(stored).manifest is None and RunWriter(stored).checkpoint.exists():  # a partly trained run keeps its order
         return recipe
     return recipe.model_copy(update={"start": recipe.start.model_copy(update={"skipped_sequences": n_read})})
 
@@ -182,21 +184,22 @@ def _with_new_batches(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: 
 def _find_folder(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], refusal: BadInput | None
 ) -> Path:
-    """Returns the run's folder, and says why if it is not the expected one. Raises `refusal` unless the run exists."""
+    """Returns the run's folder, and logs why if it is not the expected one. Raises `refusal` unless the run exists."""
     kept_code = compat.single_file_hashes(recipe) if refusal else None
     folder = compat.folder_of(recipe, runs, tokens, set_facts, kept_code)
     if refusal:
         if not (folder / "run.json").exists():
             raise refusal
-        log.warning(f"{folder.name} is used as it was trained, but could not be started anew: {refusal}")
+        log.warning(f"{folder.name} is used as it was trained, but would be refused as a new run: {refusal}")
     names = compat.candidate_names(recipe, runs, tokens, set_facts, kept_code)
     for name in sorted(compat.with_wrong_mixture_weights(runs, names, tokens)):
         log.warning(f"{name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
     if folder.name not in names:
-        log.info(f"{folder.name} is this run on the built-in text of other package versions")
+        log.info(f"{folder.name} is this run on the built-in corpus of other package versions")
     elif not folder.exists():
-        for begun in compat.on_other_texts(recipe, runs, tokens, set_facts, kept_code):
-            log.warning(f"{begun.id} was begun on another built-in text, so it starts anew ({how_to_restore(begun)})")
+        for unfinished in compat.on_other_texts(recipe, runs, tokens, set_facts, kept_code):
+            message = f"{unfinished.id} was started on another built-in corpus, so training restarts from scratch"
+            log.warning(f"{message} ({how_to_restore(unfinished)})")
     return folder
 
 
@@ -204,16 +207,19 @@ def _warn_of_few_scored(n_scored: int, recipe: Recipe, tokens: TokenData) -> Non
     """Warns where a mixture's weights leave most of its held-out sequences unused."""
     n_held_out = len(tokens.validation) / recipe.batch.length
     if n_scored < min(recipe.validation.sequences, n_held_out / 2):
-        reason = "one part has too little text for its weight"
+        reason = "one corpus of the mixture is too small for its weight"
         log.warning(f"only {n_scored} held-out sequences are scored: {reason} (raise validation.fraction)")
 
 
 def _refusal_of_new_run(recipe: Recipe, runs: Path) -> BadInput | None:
-    """Returns the error of the checks that are for new runs only. Raises it if no stored run can be meant."""
+    """Runs the checks that apply only to new runs, and returns their error, or None if they pass.
+
+    Raises the error at once if no stored run can match the recipe.
+    """
     try:
         check_copies(recipe)
     except BadInput as refusal:
-        # A later run has passed this check, so its function was another one.
+        # A run that was stored after this check was introduced has passed it, so it used a different function.
         if not compat.has_run_before_check_of_copies(runs, name_prefix(recipe)):
             raise
         return refusal
@@ -229,7 +235,7 @@ def _refusal_of_new_run(recipe: Recipe, runs: Path) -> BadInput | None:
 
 def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: RunFacts) -> None:
     """Writes the tokenizer's JSON, the code of the user's activations, and run.json with the recipe and `facts`."""
-    check_copies(recipe)  # an imported checkpoint has no plan that has done so
+    check_copies(recipe)  # `plan` checks this too, but is not called for an imported checkpoint
     for name, source in user_files(recipe).items():
         (writer.folder / name).parent.mkdir(parents=True, exist_ok=True)
         write_bytes(writer.folder / name, contents(source))
@@ -241,7 +247,10 @@ def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: 
 
 
 def _compiled_if_it_pays(recipe: Recipe, hardware: Hardware, folder: Path, shares_code: bool) -> Hardware:
-    """A resumed run keeps its original choice. Sharing changes no precision, so a run pairs with one trained alone."""
+    """Returns `hardware` with compilation on only if it saves time. A resumed run keeps its original choice.
+
+    `shares_code` never changes the precision, so the run can be paired with one that was trained on its own.
+    """
     pays_alone = is_long_enough_to_compile([recipe], hardware.device)
     compiled = pays_alone or shares_code
     if (folder / "run.json").exists():
@@ -254,13 +263,13 @@ def _compiled_if_it_pays(recipe: Recipe, hardware: Hardware, folder: Path, share
 
 def is_long_enough_to_compile(recipes: Sequence[Recipe], device: str) -> bool:
     """Whether compiling once for all these runs saves more time than it takes."""
-    # Each job compiles for itself. This assumes two, because a run's bits must not depend on their true number.
+    # Each job compiles separately. Two jobs are assumed, because results must not depend on the actual number.
     jobs = min(2, len(recipes))
     return sum(_uncompiled_seconds(recipe, device) for recipe in recipes) >= jobs * COMPILING_S
 
 
 def _uncompiled_seconds(recipe: Recipe, device: str) -> float:
-    """A rough time of the run. This leaves the activation out, so a pair's runs agree."""
+    """Estimates the run's time in eager mode. It ignores the activation, so paired runs get the same estimate."""
     if recipe.total_steps is None:
         return 60 * (recipe.budget.minutes or 0)
     flops = size(with_gelu(recipe.model), recipe.tokenizer.vocab_size, recipe.batch.length)["flops_per_token"]
@@ -270,5 +279,5 @@ def _uncompiled_seconds(recipe: Recipe, device: str) -> float:
 def _validation_sequences(recipe: Recipe, tokens: TokenData, name: str, text: ValidationSet) -> Sequences:
     sequences = cut(recipe, tokens.tokenizer_file, text.tokens)
     if len(sequences) == 0:
-        raise BadInput(Problem("the text is shorter than one sequence", key=f"validation.sets.{name}"))
+        raise BadInput(Problem("the validation set is shorter than one sequence", key=f"validation.sets.{name}"))
     return sequences

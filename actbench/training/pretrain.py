@@ -42,7 +42,7 @@ from actbench.training.module import RecipeModule
 from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
-from actbench.training.runtime.footprint import check_model_fits, check_weights_fit, pieces_that_fit
+from actbench.training.runtime.footprint import check_model_fits, check_weights_fit, oom_splits_that_fit
 from actbench.training.runtime.hardware import NO_COMPILER, compile_for_training, has_compiler
 from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.runtime.prefetch import prefetcher_for
@@ -50,16 +50,16 @@ from actbench.training.runtime.processes import spawn
 from actbench.training.runtime.signals import Stop
 from actbench.training.warm_start import load_initial_weights
 
-MIN_SECONDS = 1e-6  # a time below this is rounding, and gives no speed
+MIN_SECONDS = 1e-6  # shorter times are rounding noise, and too short to compute a speed from
 MAX_EXPONENT = 700  # exp overflows a little above this
 
 
 def pretrain(planned: Plan, *, resume: bool) -> Run:
-    """Trains the planned run, unless it is finished; in several processes if its recipe asks for them.
+    """Trains the planned run unless it is finished, in several processes if the recipe asks for them.
 
-    Raises BadInput if the model does not fit into memory, or if the run was begun and `resume` is not set. Raises
-    Diverged if the loss stops being finite, Leaked if a GPT sees later tokens, and Interrupted after a signal, with the
-    state saved. Progress goes to the logger.
+    Raises BadInput if the model does not fit into memory, or if the run is partly trained and `resume` is not set.
+    Raises Diverged if the loss becomes non-finite, and Leaked if a GPT sees later tokens. After a signal, saves a
+    checkpoint and raises Interrupted. Progress is logged.
     """
     folder = planned.folder
     hardware = planned.hardware
@@ -84,8 +84,8 @@ def pretrain(planned: Plan, *, resume: bool) -> Run:
 
 
 def _as_started(planned: Plan) -> Plan:
-    """The plan with micro-batches that fit this device or, if the run was started, with the choices that it had."""
-    hardware = replace(planned.hardware, pieces=pieces_that_fit(planned.recipe, planned.hardware))
+    """Returns the plan with micro-batch splits that fit this device. A partly trained run keeps its settings."""
+    hardware = replace(planned.hardware, pieces=oom_splits_that_fit(planned.recipe, planned.hardware))
     hardware = checkpoint.hardware_as_started(RunWriter(planned.folder), hardware)
     return replace(planned, hardware=hardware)
 
@@ -115,7 +115,7 @@ def _finished(folder: Path) -> Run:
 
 
 def initial_model(recipe: Recipe, vocab_size: int) -> Bert | Gpt:
-    """The recipe's model before its first step: new, or with the weights of the run that it starts from."""
+    """Returns the recipe's model before its first step: newly initialised, or with its parent run's weights."""
     check_weights_fit(size(recipe.model, vocab_size, recipe.context_length)["parameters"], recipe.name)
     model = build(recipe.model, vocab_size, recipe.context_length, recipe.seed)
     load_initial_weights(model, recipe)
@@ -126,7 +126,7 @@ def initial_model(recipe: Recipe, vocab_size: int) -> Bert | Gpt:
 class Pretraining(Loop):
     """The language-model training loop. All ranks train, validate and synchronise; only rank 0 writes."""
 
-    display: Display  # while it runs
+    display: Display  # set by `run`
 
     def __init__(self, planned: Plan, writer: RunWriter, fabric: Fabric, world: World):
         recipe = planned.recipe
@@ -149,7 +149,7 @@ class Pretraining(Loop):
         if self.world.is_rank_zero:
             counts = self.planned.model
             active = f", {counts['active_parameters']:,} active per token" if "active_parameters" in counts else ""
-            progress = f": going on from {self.progress:.0%}" if self.step else ""
+            progress = f": resuming from {self.progress:.0%}" if self.step else ""
             log.info(f"{self.writer.folder.name}: {counts['parameters']:,} parameters{active}{progress}")
             for line in self.block_lines:
                 log.info(line)
@@ -175,7 +175,7 @@ class Pretraining(Loop):
 
     def compute_gradients(self, batches: list[Batch]) -> None:
         super().compute_gradients(batches)
-        if self.planned.hardware.pieces != self.module.pieces:  # validation needs smaller batches too
+        if self.planned.hardware.pieces != self.module.oom_splits:  # validation needs smaller batches too
             self.planned = replace(self.planned, hardware=self.hardware)
 
     def log(self, grad_norm: Tensor) -> None:
@@ -199,15 +199,17 @@ class Pretraining(Loop):
                 "tokens_per_second": speed,
             }
         )
-        if self.step % self.recipe.logging.every_steps == 0:  # otherwise kept for a resume with a larger budget
+        # Otherwise keep them, in case the run is resumed with a larger budget.
+        if self.step % self.recipe.logging.every_steps == 0:
             self.module.losses.clear()
 
-    def validate(self, coefficient_gradients: Gradients) -> None:
-        """Records the losses on held-out text and named sets, and the state of experts, coefficients and weights.
+    def validate(self, coefficient_grads: Gradients) -> None:
+        """Records the validation losses, and statistics of the experts, the coefficients and the weights.
 
-        Raises Diverged if the held-out loss is not finite; a named set's is null then.
+        Raises Diverged if the held-out loss is not finite. A non-finite loss on an extra validation set is recorded as
+        null.
         """
-        self._check_causality()  # the last step is validated too
+        self._check_causality()  # every run ends with a validation, so this also checks the final weights
         with ExitStack() as hooks:
             routed = hooks.enter_context(watch_routers(self.model))
             loss = self._validation_loss(before_repeat=hooks.close)
@@ -231,13 +233,13 @@ class Pretraining(Loop):
             self._record({"step": step, "kind": "validation_set", **clock, "set": name, **_set_loss(set_loss)})
         if layers:
             self._record({"step": step, "kind": "experts", "layers": layers})
-        values = coefficients_row(self.model, coefficient_gradients)
+        values = coefficients_row(self.model, coefficient_grads)
         if values is not None:
             self._record({"step": step, "kind": "coefficients", **values})
         self._record_ranks()
 
     def tokens_per_second(self) -> float:
-        """The speed since the first logged step, without compiling. Up to that step, the speed since the start."""
+        """Returns the throughput since the first logged step, excluding compilation; until then, since the start."""
         steps, seconds = self.step, self.seconds
         if self._first_log is not None:
             first_step, first_seconds = self._first_log
@@ -247,14 +249,14 @@ class Pretraining(Loop):
         return steps * self.recipe.tokens_per_step / max(MIN_SECONDS, seconds)
 
     def _check_causality(self) -> None:
-        """Raises Leaked if a user's code lets a decoder see later tokens. That may begin only as its weights move."""
+        """Raises Leaked if a user's code lets a GPT see later tokens. Such a leak may appear only during training."""
         if self.recipe.model.family != "gpt" or not self.users_activations:
             return
         tokens = next(self.planned.validation_batches())["tokens"][0].to(self.fabric.device)
         if any(self.world.all_gather(sees_later_tokens(self.model, tokens, self.planned.vocab_size))):
             raise Leaked(
                 f"{' or '.join(self.users_activations)} lets the model see later tokens: at step {self.step}, a "
-                "prediction changes with the text after it. Its loss means nothing, so it gets no verdict"
+                "prediction changes with the tokens after it. The loss is meaningless, so the run gets no verdict"
             )
 
     def _validation_loss(self, name: str | None = None, before_repeat: Callable[[], object] = lambda: None) -> float:
@@ -290,9 +292,10 @@ def _set_loss(loss: float) -> SetLoss:
 
 
 class Display:
-    """Shows rows of metrics.jsonl on stderr as they are written: on a terminal in `bar`, which fits 80 columns.
+    """Shows the rows of metrics.jsonl on stderr as they are written.
 
-    Elsewhere there is a line for about every tenth of the budget, and one for each validation.
+    A terminal gets the progress bar `bar`, which fits 80 columns. Any other output gets a line for about every tenth of
+    the budget, and a line for each validation.
     """
 
     def __init__(self, progress: float):
@@ -327,7 +330,7 @@ class Display:
             self._line(f"{step}  {row['set']} loss {loss}")
 
     def _time_left(self, progress: float, seconds: float) -> str:
-        """Extrapolates the time since the first row. The steps before that may have spent minutes on compiling."""
+        """Extrapolates the remaining time from the first row on, since earlier steps may include compilation."""
         if self._first is None:
             self._first = (progress, seconds)
             return ""

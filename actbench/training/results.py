@@ -23,9 +23,9 @@ from actbench.training.plan import Plan, RunFacts, write_description
 from actbench.training.runtime.peak import Peak, measured_peak
 from actbench.training.warm_start import follows_a_swap
 
-COUNTED_AT_ONCE = 1 << 22  # tokens: counting takes 8 bytes for each
-SAMPLE_BLOCKS = 1000  # of large token files, only so many blocks are counted
-SAMPLE_BLOCK = 100_000  # tokens in each
+COUNTED_AT_ONCE = 1 << 22  # tokens counted per chunk; counting needs 8 bytes per token
+SAMPLE_BLOCKS = 1000  # in large token files, only this many blocks are counted
+SAMPLE_BLOCK = 100_000  # tokens per block
 EXPERT_KEYS: Final = ("router_entropy", "busiest_expert", "idle_experts", "dropped_tokens", "load_balance", "router_z")
 
 
@@ -42,9 +42,9 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
 
 
 def activation_inputs(model: Bert | Gpt, planned: Plan) -> dict[str, Tensor]:
-    """A sample of what each activation receives on held-out text."""
-    at_once = planned.stream.batch_size // planned.hardware.processes  # more may not fit a device
-    batch = next(fixed_batches(planned.validation, at_once, limit=16))
+    """Returns a sample of each activation's inputs on validation data."""
+    per_process = planned.stream.batch_size // planned.hardware.processes  # more may not fit a device
+    batch = next(fixed_batches(planned.validation, per_process, limit=16))
     return sample_inputs(model, batch, planned.hardware.autocast())
 
 
@@ -58,7 +58,7 @@ def save_results(
         model.load_state_dict(state["model"])
     with replacing(writer.folder / "model.safetensors") as temporary:
         save_model(model, str(temporary))
-    recorded = Run(writer.folder).recipe  # names the copy of a user's file that the run began with
+    recorded = Run(writer.folder).recipe  # refers to the copy of the user's file that was made when the run started
     write_activations(writer.folder, model, recorded.model, initial, inputs)
 
 
@@ -108,7 +108,7 @@ def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_mem
 def unigram_loss(planned: Plan) -> float:
     """The validation loss of a unigram model of the training tokens, in nats per token.
 
-    A model above it has not learnt anything from context. The parts of a mixture count by their weights.
+    A model with a higher loss has learnt nothing from context. The corpora of a mixture count by their weights.
     """
     if planned.recipe.corpus.source == "recall":  # only values are scored, and all are equally likely
         return math.log(planned.vocab_size / 2)

@@ -1,11 +1,11 @@
-"""`pretrain --from`: trains a finished run or a published model further, perhaps with another activation.
+"""`pretrain --from`: continues pre-training a finished run or a published model, optionally with a new activation.
 
     actbench pretrain --recipe nano/bert --from hf:bert-base-uncased --set model.activation=raf
 
 The recipe describes a model of its own, but BERT's weights fit only BERT's. So `warm_start_recipe` keeps the recipe's
-text, budget and optimiser, and takes the model and the tokenizer from the run that it starts from, its *parent*.
+corpus, budget and optimiser, and takes the model and the tokenizer from the run that it starts from, its *parent*.
 `--set` may change only what the weights do not depend on. Here that is the activation: RAF is *swapped in* for GELU,
-and starts as a fit to it. `load_initial_weights` then copies all of the parent's weights but the activation's.
+and is initialised to approximate GELU. `load_initial_weights` then copies all other weights from the parent.
 warm_start_defaults.py decides the learning rates.
 """
 
@@ -65,7 +65,7 @@ def find_parent(reference: str, runs: Path) -> Run:
     """The run that `reference` names. Raises BadInput, which also says how to name a pretrained checkpoint."""
 
     def with_hint(problem: Problem) -> Problem:
-        if reference.endswith(".ckpt"):  # a Trainer's, for which it has a hint
+        if reference.endswith(".ckpt"):  # a Trainer's checkpoint, for which `find_run` already gives a hint
             return problem
         hint = f"a pretrained checkpoint is {PREFIX}{reference}"
         return replace(problem, hint=f"{problem.hint}; {hint}" if problem.hint else hint)
@@ -75,18 +75,18 @@ def find_parent(reference: str, runs: Path) -> Run:
 
 
 def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe:
-    """The recipe in `path` with the parent's model and tokenizer in the place of its own.
+    """Returns the recipe in `path` with its model and tokenizer replaced by the parent's, and logs any differences.
 
-    The model keeps all of the parent's positions, however short the recipe's sequences are.
+    The model keeps the parent's full context length, however short the recipe's sequences are. `changes` ("key=value")
+    may override the activation, dropout or mask fraction.
 
-    Reports any differences. `changes` ("key=value") may override the activation, dropout or mask fraction. Raises
-    BadInput if they contradict the parent, if the recipe's sequences exceed the parent's positions, or if it is unclear
-    whether a setting in the user's file is meant for a trained model.
+    Raises BadInput if `changes` contradict the parent, if the recipe's sequences exceed the parent's context length, or
+    if it is unclear whether a setting in the user's file is meant for a trained model.
     """
     check_pretrained(parent)
     if parent.recipe.corpus.source == "recall":
         message = f"{parent.id} was trained on associative recall; only a model of text can be trained further"
-        raise BadInput(Problem(message, "--from", hint="train it anew with a larger budget.steps"))
+        raise BadInput(Problem(message, "--from", hint="train it from scratch with a larger budget.steps"))
     before = recipe_of(parent)
     file = read_recipe(path)
     inherited: dict[str, dict[str, Any]] = {
@@ -111,7 +111,8 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
         model = with_raf_init(requested) if _fits_new_rafs(before) else requested
         if len(block_widths) == 1 and inherited["model"].get("moe") is None:
             (d_ff,) = block_widths
-            model = {**model, "d_ff": d_ff, "ffn_width": "fixed"}  # the matrices keep their size with any activation
+            # The linear layers keep their shapes with any activation.
+            model = {**model, "d_ff": d_ff, "ffn_width": "fixed"}
         source = Source({**source.data, "model": model}, source.places)
     recipe = recipe_from(source)
     swapped_in = {short_name(spec.name) for spec in _swapped(recipe, before).values()}
@@ -152,7 +153,7 @@ def _contradictions(
 
 
 def _report_changes(recipe: Recipe, before: Recipe, parent: Run) -> None:
-    """Says what the model must get used to. `before` is the parent's recipe."""
+    """Logs the changes of context length and activation. `before` is the parent's recipe."""
     if recipe.batch.length < before.context_length:
         kept = f"the model keeps the {before.context_length} positions of {parent.id}"
         log.info(f"{kept}; training and validation use the first {recipe.batch.length} (batch.length)")
@@ -166,7 +167,7 @@ def _report_changes(recipe: Recipe, before: Recipe, parent: Run) -> None:
 
 
 def has_swapped_activation(run: Run) -> bool:
-    """Whether an activation was swapped into a pre-trained run's model: on import, or in training it further."""
+    """Whether an activation was swapped into the run's model, either on import or in continued pre-training."""
     if run.imported:
         return run.summary.get("swap") is not None
     if run.recipe.start is None:
@@ -175,19 +176,22 @@ def has_swapped_activation(run: Run) -> bool:
         return run.info["swapped"]
     try:
         return follows_a_swap(recipe_of(run))
-    except BadInput:  # the run does not say, and its parent is gone
+    except BadInput:  # run.json does not record it, and the parent run is missing
         return run.recipe.optimizer.activation.whiten
 
 
 def follows_a_swap(recipe: Recipe) -> bool:
-    """Whether the recipe swaps an activation of the run that it starts from, or that run has a swapped one."""
+    """Whether the recipe replaces an activation of its parent run, or the parent already has a swapped-in one."""
     assert recipe.start is not None
     parent = Run(Path(recipe.start.run))
     return bool(_swapped(recipe, recipe_of(parent))) or has_swapped_activation(parent)
 
 
 def _fits_new_rafs(before: Recipe) -> bool:
-    """Whether a new RAF is fitted to the activation that it replaces. An existing one would lose what it learned."""
+    """Whether a new RAF is initialised to approximate the activation that it replaces.
+
+    This is false if the model already has a RAF, which would lose its trained coefficients.
+    """
     has_raf = any(map(_is_raf, placement(before.model).values()))
     return before.model.activation.name in ("gelu", "swiglu") and not has_raf
 
@@ -197,7 +201,7 @@ def _is_raf(spec: ActivationSpec) -> bool:
 
 
 def _fits(slot: str, spec: ActivationSpec) -> bool:
-    """Whether it is a RAF that starts as the GELU, the gate's SiLU or the pooler's tanh that it replaces."""
+    """Whether `spec` is a RAF initialised to what it replaces: GELU, SiLU in a gate, or tanh in the pooler."""
     if not _is_raf(spec):
         return False
     init = spec.options.get("inner_options", spec.options).get("init", "gelu")
@@ -208,7 +212,7 @@ def _fits(slot: str, spec: ActivationSpec) -> bool:
 
 
 def _swapped(recipe: Recipe, before: Recipe) -> dict[str, ActivationSpec]:
-    """The slots whose activation changes, ignoring differences in file paths and explicitly written defaults."""
+    """Returns the new activation of each site where it changes, ignoring file paths and explicitly written defaults."""
     new = placement(as_recorded(recipe).model)
     old = placement(as_recorded(before).model)
     return {slot: spec for slot, spec in new.items() if spec != old.get(slot)}

@@ -1,11 +1,11 @@
-"""The settings with which a trained model is trained further, unless the user has chosen others.
+"""Default settings for continued pre-training, which apply unless the user has chosen others.
 
 A recipe's learning rates are made for training the recipe's own model from scratch. `--from` replaces that model, and
 the same learning rates can ruin a published model or a newly swapped-in activation. So such a setting is
 
 - kept, if the user has chosen it for this run: with `--set`, or in a file that describes no model of its own;
 - replaced, if it is a shipped recipe's or the default;
-- refused, if the user has written it beside another model, because it may have been meant for either.
+- rejected, if the user's file also describes another model, because the setting could be meant for either model.
 """
 
 import json
@@ -35,7 +35,7 @@ MODEL_KEYS = {"family", "n_layers", "d_model"}  # a file with one of these descr
 
 
 class Choices:
-    """Tells the user's choices for this run from what the recipe says of training its own model from scratch."""
+    """Distinguishes settings that the user chose for this run from those meant for training from scratch."""
 
     def __init__(self, path: Path, source: Source):
         """`source` is the recipe in `path` with the `--set` overrides."""
@@ -44,7 +44,7 @@ class Choices:
         self.problems: list[Problem] = []  # the settings that `decide` has refused
 
     def decide(self, key: str, stated: Any, safe: Any, subject: str) -> Any:
-        """Returns the value to use for the dotted key: the `stated` one, or the one that is `safe` for the subject."""
+        """Returns the value to use for the dotted key, `stated` or `safe`. Messages name the model as `subject`."""
         if stated == safe or self._is_chosen(key):
             return stated
         stated_text, safe_text = json.dumps(stated), json.dumps(safe)
@@ -95,11 +95,14 @@ def is_published(run: Run) -> bool:
     *_, oldest = lineage(run)
     if oldest.recipe.start is None:
         return oldest.imported
-    return oldest.recipe.optimizer.lr <= HIGHEST_LR  # its parent is gone, and only its learning rate tells
+    return oldest.recipe.optimizer.lr <= HIGHEST_LR  # its parent is missing, so guess from its learning rate
 
 
 def with_parents_finetuning(source: Source, choices: Choices, parent: Run) -> Source:
-    """Settings for fine-tuning suit a model and not a text, so they are the parent's unless the user gives them."""
+    """Takes the fine-tuning settings from the parent, unless the user gives them.
+
+    These settings depend on the model rather than on the corpus.
+    """
     stated = source.data.get("finetuning", {})
     if not isinstance(stated, dict):  # validation reports it
         return source
@@ -113,7 +116,7 @@ def with_parents_finetuning(source: Source, choices: Choices, parent: Run) -> So
 
 
 def with_published_lrs(recipe: Recipe, choices: Choices, parent: Run) -> Recipe:
-    """Lowers the learning rates at which a published model would forget what it knows."""
+    """Lowers learning rates that are high enough to cause catastrophic forgetting in a published model."""
     finetuning_lr = parent.recipe.finetuning.lr
     for name, key, safe in (
         ("optimizer", "lr", PUBLISHED_LR),
@@ -129,8 +132,11 @@ def with_published_lrs(recipe: Recipe, choices: Choices, parent: Run) -> Recipe:
 
 
 def with_swap_defaults(recipe: Recipe, choices: Choices, swapped: Iterable[str]) -> Recipe:
-    """Where coefficients learn in a `swapped` slot: whitening, separate clipping, and a learning rate to suit them."""
-    if not _coefficients_learn(recipe, swapped):
+    """Applies the defaults for swapped-in activations with trainable coefficients, at the sites in `swapped`.
+
+    The defaults are whitening, separate gradient clipping, and a learning rate that suits whitened coefficients.
+    """
+    if not _has_trainable_coefficients(recipe, swapped):
         return recipe
     optimizer = recipe.optimizer
     defaults = {"whiten": True, "clip_apart": optimizer.clip_norm is not None}
@@ -144,7 +150,7 @@ def with_swap_defaults(recipe: Recipe, choices: Choices, swapped: Iterable[str])
 
 
 def _made_safe(settings: S, section: str, choices: Choices, defaults: dict[str, bool]) -> S:
-    """Replaces what the recipe states for coefficients that are trained from scratch."""
+    """Replaces the recipe's settings for coefficients where they suit only training from scratch."""
     safe: dict[str, Any] = {name: True for name, is_on in defaults.items() if is_on}
     if settings.lr is not None and settings.lr > WHITENED_LR:
         safe["lr"] = WHITENED_LR
@@ -155,8 +161,8 @@ def _made_safe(settings: S, section: str, choices: Choices, defaults: dict[str, 
     return settings.model_copy(update=changes)
 
 
-def _coefficients_learn(recipe: Recipe, slots: Iterable[str]) -> bool:
-    """Whether pre-training changes coefficients in one of the slots."""
+def _has_trainable_coefficients(recipe: Recipe, slots: Iterable[str]) -> bool:
+    """Whether pre-training updates any coefficients at these activation sites."""
     placed = placement(recipe.model)
     settings = coefficient_settings(recipe.optimizer, list(placed))
     trained = [slot for slot in slots if slot != POOLER and not settings[slot].frozen]

@@ -1,4 +1,4 @@
-"""Refuses the one activation that cannot learn in a model whose output matrices start at zero."""
+"""Rejects an activation that is initially zero in a model with zero-init output projections."""
 
 import torch
 
@@ -10,17 +10,22 @@ from actbench.nn.width import widths
 
 
 def check_zero_start(recipe: Recipe) -> None:
-    """Raises BadInput if an activation starts at zero too. Each one's gradient has the other as a factor."""
+    """Raises BadInput if both an activation and the output projection after it are initialised to zero.
+
+    Neither would ever train, because the gradient of each has the other as a factor.
+    """
     model = recipe.model
     if model.family != "gpt" or model.init_outputs != "zero" or recipe.start is not None:
         return
     width_of = widths(model)
     for slot, spec in placement(model).items():
-        if spec.is_block:  # its last matrix starts at zero only where it can learn from there
+        if spec.is_block:  # a block's output projection is zero-initialised only if it can train from there
             continue
         activation = create(spec.name, width=width_of[slot], **spec.options)
         shape = (2 if activation.gated else 1, 2, 8, width_of[slot])
         inputs = torch.randn(shape, generator=torch.Generator().manual_seed(0))
         if not activation(*inputs).any():
-            message = "it starts as the zero function, and so does the matrix after it: neither would ever learn"
+            message = (
+                "is initially the zero function, and the projection after it is zero-initialised: neither would train"
+            )
             raise BadInput(Problem(message, key=spec.name, hint="--set model.init_outputs=scaled"))

@@ -36,7 +36,7 @@ def test_a_stopped_run_goes_on_under_its_name_and_saves_as_often_as_it_is_now_to
     assert "was started but not finished" in refusal(pretrain, plan_run(recipe, MORE_OFTEN), resume=False)
     with mock.patch.object(Pretraining, "save", autospec=True, side_effect=Pretraining.save) as save:
         run = train(recipe, MORE_OFTEN)
-    assert "going on from 50%" in capsys.readouterr().err and save.call_count == 2
+    assert "resuming from 50%" in capsys.readouterr().err and save.call_count == 2
     assert run.folder == folder == the_run(tmp_path / "runs")
     assert results(folder) == results(train(recipe, runs="whole").folder)
     assert plan_run(recipe, "checkpoint.every_steps=9").folder == folder, "the finished run is found too"
@@ -62,4 +62,4 @@ def test_the_keys_that_differ_from_the_stopped_run_are_named(recipe, tmp_path, c
     assert said == f"warning: nothing to resume: training from the start. {name} differs in {keys}\n"
     shorter = tmp_path / "shorter.jsonl"
     shorter.write_text("".join(corpus_file.read_text().splitlines(keepends=True)[:200]))
-    assert f"{name} differs in its text" in message("optimizer.lr=0.25", f"corpus.files=[{shorter}]")
+    assert f"{name} differs in its corpus" in message("optimizer.lr=0.25", f"corpus.files=[{shorter}]")

@@ -312,7 +312,7 @@ def test_a_larger_budget_continues_a_smaller_one(train, resumes_exactly):
     sections = {**CONSTANT, "logging": {"every_steps": 3}}
     train(budget={"steps": 2}, checkpoint={"every_steps": 7}, **sections)
     done = command("pretrain", "-r", "bert.yaml", "--resume", "--set=budget.steps=5", "--set=checkpoint.every_steps=4")
-    assert "going on from step 2" in done.stderr and resumes_exactly(**sections)
+    assert "resuming from step 2" in done.stderr and resumes_exactly(**sections)
     assert len(list(Path("runs").iterdir())) == 2, "it is the run that the command trained"
 
 
@@ -324,7 +324,7 @@ def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, plan
         return " ".join(messages)
 
     train(budget={"steps": 1})
-    assert "its learning rate depended" in message(planned())
+    assert "its learning rate schedule depended" in message(planned())
     short, longer = train(budget={"steps": 1}, **CONSTANT), planned(**CONSTANT)
     assert "nothing to resume" in message(planned(seed=1, **CONSTANT))
     assert "validation.every_steps (3, now 7)" in message(planned(validation={"every_steps": 7}, **CONSTANT))
@@ -353,7 +353,7 @@ def test_a_budget_that_is_worth_compiling_continues_one_that_was_not(train, plan
     longer, messages = planned(**CONSTANT), []
     with sent_to(messages.append):
         resume_shorter_run(replace(longer, hardware=replace(longer.hardware, compiled=True)))
-    assert "going on from step 1" in messages[0] and "only one of the two is compiled" in messages[0]
+    assert "resuming from step 1" in messages[0] and "only one of the two is compiled" in messages[0]
 
 
 def test_only_the_first_task_of_srun_looks_for_a_shorter_run(planned, monkeypatch):

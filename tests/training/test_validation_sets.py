@@ -73,7 +73,7 @@ def test_a_set_that_is_too_short_or_missing_is_named(actbench, tiny_recipe, tmp_
     (tmp_path / "short.txt").write_text("A river.")
     recipe = tiny_recipe("gpt", validation={"sets": {"short": [str(tmp_path / "short.txt")]}})
     message = actbench("pretrain", "-r", recipe, "--dry-run", check=2).stderr
-    assert "validation.sets.short: the text is shorter than one sequence" in message
+    assert "validation.sets.short: the validation set is shorter than one sequence" in message
     recipe = tiny_recipe("gpt", validation={"sets": {"gone": [str(tmp_path / "shorter.txt")]}})
     message = actbench("data", "prepare", "-r", recipe, check=2).stderr
     assert "shorter.txt: validation.sets.gone: no such file" in message and "short.txt" in message

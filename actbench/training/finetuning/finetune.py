@@ -1,4 +1,4 @@
-"""Fine-tuning a pre-trained model: many small runs, one after another in one process, that share data and weights."""
+"""Fine-tunes a pre-trained model in many small runs. They run in turn in one process, and share data and weights."""
 
 import math
 import shutil
@@ -46,7 +46,7 @@ from actbench.training.finetuning.warnings import Warnings
 from actbench.training.loop import Loop
 from actbench.training.module import RecipeModule
 from actbench.training.runtime.distributed import fabric_on
-from actbench.training.runtime.footprint import check_finetuning_fits, pieces_that_fit
+from actbench.training.runtime.footprint import check_finetuning_fits, oom_splits_that_fit
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
 from actbench.training.runtime.loggers import log_row
 from actbench.training.runtime.machine import return_freed_memory
@@ -55,15 +55,16 @@ from actbench.training.runtime.signals import Stop
 # The minimum steps and model width at which compiling pays off.
 COMPILED_STEPS = 500
 COMPILED_WIDTH = 256
-MICRO_BATCH = 2_000_000  # tokens x layers x width on a CPU, of which the backward pass keeps some 200 MB
+MICRO_BATCH = 2_000_000  # tokens x layers x width of a micro-batch on a CPU; it needs about 200 MB for backward
 
 
 def finetune(plans: Iterable[FinetunePlan], partner: HardwareRecord | None = None) -> Iterator[Run]:
-    """Trains the planned runs in order and yields each; finished ones are skipped, interrupted ones resume.
+    """Trains the planned runs in order and yields each. Finished runs are skipped, and interrupted runs resume.
 
-    A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither that nor a run locked
-    by another process stops the rest. Raises Interrupted after a signal, with the current run's state saved.
-    With the hardware of a `partner` that they will be compared with, the runs train in its precision.
+    A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither such a run nor one that
+    another process has locked stops the rest. After a signal, saves the current run's state and raises Interrupted.
+
+    `partner` is the hardware record of a paired run. If it is given, the runs train in that run's precision.
     """
     parent = None  # of the last run that was compiled
     warn = Warnings()
@@ -80,7 +81,7 @@ def finetune(plans: Iterable[FinetunePlan], partner: HardwareRecord | None = Non
 
 
 def _finetune(plan: FinetunePlan, hardware: Hardware) -> str:
-    """Trains a run, and returns its score or why it has none."""
+    """Trains a run. Returns its score as text, or the reason why it has no score."""
 
     def train(writer: RunWriter) -> None:
         as_started = checkpoint.hardware_as_started(writer, hardware)
@@ -103,12 +104,12 @@ def _finetune(plan: FinetunePlan, hardware: Hardware) -> str:
 
 
 class Finetuning(Loop):
-    """One run: validates after each epoch on the selection set, keeps the best epoch's weights, and tests those."""
+    """One fine-tuning run. It validates on the selection set after each epoch, and tests the best epoch's weights."""
 
-    saves_regularly = False  # a run is short, and its state large
+    saves_regularly = False  # a run is short, and its checkpoint is large
     how_to_resume = HOW_TO_RESUME
     compile_key = "compile"
-    best_file: IO[bytes]  # while it trains
+    best_file: IO[bytes]  # open during `train`
 
     def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware):
         self.plan = plan
@@ -120,7 +121,7 @@ class Finetuning(Loop):
         model = with_head(load(plan.parent), plan.parent.recipe, plan.data.task, plan.seed)
         if plan.data.task.kind == "regression" and plan.parent.recipe.finetuning.center_scores:
             assert isinstance(model, BertClassifier)
-            # Otherwise the few steps on a hundred examples go into finding that mean.
+            # Start at the mean label. Otherwise the few steps on a hundred examples would be spent on learning it.
             nn.init.constant_(model.classifier.dense.bias, float(self.examples.labels.mean()))
         encoder = model.encoder
         self.initial_coefficients = coefficients(encoder)
@@ -133,15 +134,15 @@ class Finetuning(Loop):
         check_finetuning_fits(plan.parent.id, hardware.device, count_of(model), n_trained)
         loss = partial(_loss, regression=plan.data.task.kind == "regression")
         recipe = _recipe(plan, self.examples, hardware)
-        if not writer.checkpoint.exists():  # a resumed run keeps its split
+        if not writer.checkpoint.exists():  # a resumed run keeps its micro-batch splits
             hardware = replace(hardware, pieces=_oom_splits(recipe, self.examples, hardware))
         fabric = fabric_on(hardware)
-        # A dense gradient of the embeddings for each micro-batch is slow on a CPU. Apple's GPU has no other.
+        # On a CPU, a dense embedding gradient for each micro-batch is slow. Apple's GPU has no sparse gradients.
         encoder.tokens.sparse = recipe.batch.accumulate > 1 and fabric.device.type == "cpu"
         super().__init__(RecipeModule(model, recipe, loss), fabric, writer, hardware)
         self.epochs = self.best_epoch = 0
         self.best_score = -math.inf
-        self.null_threshold: float | None = None  # SQuAD 2.0's, of the best epoch
+        self.null_threshold: float | None = None  # SQuAD 2.0's no-answer threshold at the best epoch
         self.compiler.compile(partial(compile_for_any_shape, encoder))
         if self.hardware.compiled:
             self.compiler.run(self._warm_up_compiler)
@@ -149,7 +150,7 @@ class Finetuning(Loop):
     def _warm_up_compiler(self) -> None:
         last_step = self.recipe.validation.every_steps - 1
         first_and_last = self.split([*self.micro_batches(0), *self.micro_batches(last_step)])
-        if self.module.pieces > 1:  # the graphs of a split batch take an offset for dropout
+        if self.module.oom_splits > 1:  # the graphs of a split batch take an offset for dropout
             continue_dropout(self.model, n_sequences=0, n_tokens=0)
         with self.fabric.autocast():
             warm_up_compiler(self.model, {len(batch["tokens"]) for batch in first_and_last})
@@ -195,7 +196,7 @@ class Finetuning(Loop):
     def split(self, batches: list[Batch]) -> list[Batch]:
         parts = []
         for batch in batches:
-            parts += split_micro_batch(batch, self.module.pieces)
+            parts += split_micro_batch(batch, self.module.oom_splits)
         return parts
 
     def log(self, grad_norm: Tensor) -> None:
@@ -209,8 +210,8 @@ class Finetuning(Loop):
             return 1.0
         return super().progress
 
-    def validate(self, coefficient_gradients: Gradients) -> None:
-        """Records the epoch that ended, and keeps its weights if they are the best."""
+    def validate(self, coefficient_grads: Gradients) -> None:
+        """Records the epoch that has just ended, and keeps its weights if it has the best score so far."""
         scores, _, null_threshold, _ = self._score(self.selection)
         loss = torch.stack(self.module.losses)[:, 0].cpu().double().mean().item()  # without the routers' losses
         if not math.isfinite(loss):
@@ -219,7 +220,7 @@ class Finetuning(Loop):
         self.epochs += 1
         self.write({"step": self.step, "kind": "epoch", "epoch": self.epochs, "loss": loss, "selection": scores})
         if any(parameter.requires_grad for parameter in activation_parameters(self.model)):
-            values = coefficients_row(self.model, coefficient_gradients)
+            values = coefficients_row(self.model, coefficient_grads)
             assert values is not None
             self.write({"step": self.step, "kind": "coefficients", **values})
         metric = self.plan.data.task.headline
@@ -239,7 +240,7 @@ class Finetuning(Loop):
 
     @property
     def best_weights(self) -> dict[str, Tensor]:
-        """The best epoch's weights. They are kept on disk: in memory they would add a quarter to the state."""
+        """The best epoch's weights. They are kept on disk, because they would add a quarter to the state in memory."""
         self.best_file.seek(0)
         if not self.best_epoch:
             return {}
@@ -303,7 +304,7 @@ class Finetuning(Loop):
         shutil.rmtree(self.writer.checkpoint.parent, ignore_errors=True)
 
     def _score(self, examples: EncodedExamples, null_threshold: float | None = None) -> Scored:
-        batch_size = math.ceil(BATCH_SIZE / (self.recipe.batch.accumulate * self.module.pieces))
+        batch_size = math.ceil(BATCH_SIZE / (self.recipe.batch.accumulate * self.module.oom_splits))
 
         def compute() -> list[np.ndarray]:
             return predict(self.model, examples, self.hardware.autocast(), batch_size)
@@ -333,13 +334,13 @@ class Finetuning(Loop):
 
 
 def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:
-    """The squared error of scores; the cross-entropy of classes, or of the start and end of a span."""
+    """Returns the mean squared error for regression, else the cross-entropy of the class or of a span's two ends."""
     if "preceding" in batch:
         continue_dropout(model, *batch["preceding"].tolist())
     outputs = model(batch["tokens"], batch["segments"], batch["attention"]).float()
     if regression:
         return batch["weight"] * F.mse_loss(outputs[:, 0], batch["labels"])
-    if torch.are_deterministic_algorithms_enabled():  # CUDA's own mean over starts and ends is not
+    if torch.are_deterministic_algorithms_enabled():  # CUDA's built-in mean over span ends is not deterministic
         return batch["weight"] * F.cross_entropy(outputs, batch["labels"].long(), reduction="none").mean()
     return batch["weight"] * F.cross_entropy(outputs, batch["labels"].long())
 
@@ -366,7 +367,8 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
     batch = schema.BatchSection(sequences=settings.batch_size, length=settings.length)
     changes = {
         "seed": plan.seed,
-        "batch": batch.model_copy(update={"accumulate": _accumulate(plan, examples, hardware)}),  # need not divide it
+        # Skips validation, since `accumulate` need not divide the batch size here.
+        "batch": batch.model_copy(update={"accumulate": _accumulate(plan, examples, hardware)}),
         "budget": schema.BudgetSection(steps=settings.epochs * steps_per_epoch),
         "optimizer": optimizer,
         "schedule": schema.ScheduleSection(kind="linear", warmup_fraction=settings.warmup_fraction),
@@ -384,9 +386,9 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
 
 
 def _oom_splits(recipe: Recipe, examples: EncodedExamples, hardware: Hardware) -> int:
-    """The fewest parts of a micro-batch with which the longest examples should fit into the device's memory."""
+    """Returns the fewest splits of a micro-batch with which the longest examples should fit into device memory."""
     batch = recipe.batch.model_copy(update={"length": int(examples.lengths.max())})
-    return pieces_that_fit(recipe.model_copy(update={"batch": batch}), hardware)
+    return oom_splits_that_fit(recipe.model_copy(update={"batch": batch}), hardware)
 
 
 def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> int:

@@ -1,4 +1,4 @@
-"""Plans fine-tunings: a run for each task, point of a grid and seed. Importing this does not import Lightning."""
+"""Plans one fine-tuning run per task, grid point and seed. Importing this file does not import Lightning."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -35,7 +35,7 @@ from actbench.training.warm_start_defaults import is_published
 SPLIT_SEED = 96  # as in RAFT's code
 TRAIN_FRACTION = 0.75  # as in RAFT's code; the rest is the selection set
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
-# With Adam, a step changes a layer's outputs in proportion to its width, so a GPT's learning rate falls with that.
+# With Adam, a step changes a layer's outputs in proportion to its width, so a GPT's learning rate scales as 1 / width.
 GPT2_LR, GPT2_WIDTH = 1e-4, 768
 HIGHEST_GPT_LR = 1e-3  # of a GPT that was trained from scratch
 HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
@@ -58,7 +58,7 @@ class FinetunePlan(PlannedRun):
 
     @cached_property
     def folder(self) -> Path:
-        """A finished run is never rewritten: if it lacks the weights that are now asked for, there is a second run."""
+        """The run's folder. Finished runs are never rewritten, so asking for unsaved weights gives a second run."""
         name_without = partial(finetuning_name, self.parent, self.data, self.settings, self.seed)
         folder = finetuning_folder(self.runs, name_without, self.unused_settings)
         if self.settings.keep_weights:
@@ -70,12 +70,12 @@ class FinetunePlan(PlannedRun):
 
     @property
     def unused_settings(self) -> tuple[str, ...]:
-        """The run's name leaves these out, so that one baseline serves all learning rates of the coefficients."""
+        """The settings left out of the run's name, so that one baseline serves all coefficient learning rates."""
         return () if self.coefficients_learn else COEFFICIENT_SETTINGS
 
     @property
     def data_hash(self) -> str:
-        """The hash of all text that the run learns from or is tested on: its parent's and the task's."""
+        """The hash of all data that the run is trained or tested on: the parent's corpus and the task's examples."""
         return identity_hash({"parent": self.parent.info["data"]["hash"], "examples": example_hashes(self.data)})
 
     @property
@@ -87,7 +87,7 @@ class FinetunePlan(PlannedRun):
         """The training examples, and the selection set that picks the best epoch.
 
         RAFT's protocol takes both from the official training set, shuffled with a fixed seed and split 75 : 25. With a
-        train_size of N, the run's seed draws N from each part, or all of the second if it is smaller. The official
+        train_size of N, the run's seed samples N from each part (all of the second, if it has fewer). The official
         evaluation set is used only for testing. The official protocol trains on the whole training set, or N examples
         of it, and selects on the evaluation set (the first, if there are several).
         """
@@ -133,16 +133,19 @@ def plan_finetuning(
     plans = []
     swapped = has_swapped_activation(parent)
     for data in tasks:
-        learn = trains_coefficients(settings.tune, model, spans=data.task.kind == "spans")
-        of_task = settings if grid.length else _with_room_for_table(settings, parent, data)
-        for point in grid.points(of_task, coefficients_learn=learn):
-            decided = with_swap_defaults(point, swapped=swapped, coefficients_learn=learn)
-            plans += [FinetunePlan(parent, data, decided, seed, runs, learn) for seed in seeds]
+        has_trainable = trains_coefficients(settings.tune, model, spans=data.task.kind == "spans")
+        task_settings = settings if grid.length else _with_room_for_table(settings, parent, data)
+        for point in grid.points(task_settings, coefficients_learn=has_trainable):
+            decided = with_swap_defaults(point, swapped=swapped, coefficients_learn=has_trainable)
+            plans += [FinetunePlan(parent, data, decided, seed, runs, has_trainable) for seed in seeds]
     return plans
 
 
 def _default_lr(parent: Run) -> float | None:
-    """The learning rate of the parent's recipe, or else a GPT's by its width. None leaves the settings' default."""
+    """Returns the parent recipe's fine-tuning learning rate, or for a GPT without one a value based on its width.
+
+    None means that the default of the settings applies.
+    """
     recipe = parent.recipe
     if recipe.finetuning.lr is not None or recipe.model.family == "bert":
         return recipe.finetuning.lr
@@ -152,9 +155,10 @@ def _default_lr(parent: Run) -> float | None:
 
 
 def _with_room_for_table(settings: FinetuneSettings, parent: Run, data: TaskData) -> FinetuneSettings:
-    """The default length is GLUE's protocol. If it would cut rows of a user's table, the model's context replaces it.
+    """Raises the sequence length to the model's context length if the default would truncate rows of a user's table.
 
-    Raises BadInput if many rows do not fit into that either. A length that the user has set is kept.
+    The default length follows GLUE's protocol. A length that the user has set is kept. Raises BadInput if many rows
+    exceed the context length too.
     """
     if data.facts.get("source") != "table" or "length" in settings.model_fields_set:
         return settings
@@ -163,7 +167,7 @@ def _with_room_for_table(settings: FinetuneSettings, parent: Run, data: TaskData
     cut = encode_examples(parent, settings.model_copy(update={"length": context}), examples).cut
     if cut.share >= MANY_CUT:
         message = f"{data.task.name}: {cut.examples:,} of {cut.of_examples:,} rows are longer than the {context} tokens"
-        hint = f"use a model with a longer context, or cut their ends with --set length={context}"
+        hint = f"use a model with a longer context, or truncate the rows with --set length={context}"
         raise BadInput(Problem(f"{message} that {parent.id} can read", hint=hint))
     if min(cut.longest, context) <= settings.length:
         return settings
@@ -181,7 +185,7 @@ def has_coefficients_for(mode: str, model: BertSection | GptSection, *, spans: b
 
 
 def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: BertSection | GptSection) -> None:
-    """Raises BadInput for a missing logger, too few examples, and a task or mode that the model does not allow."""
+    """Raises BadInput for a missing logger, too few examples, or a task or mode that the model does not support."""
     with rewriting_problems(lambda problem: replace(problem, key="logger")):
         check_installed([settings.logger] if settings.logger else [])
     for data in tasks:

@@ -1,4 +1,4 @@
-"""Splits a micro-batch that does not fit into memory, so that its gradient stays the same, dropout included."""
+"""Splits a micro-batch that does not fit into memory, without changing its gradient or its dropout masks."""
 
 import torch
 
@@ -11,7 +11,7 @@ from actbench.nn.dropout import Dropout
 def split_micro_batch(batch: Batch, n_parts: int) -> list[Batch]:
     """Returns exactly `n_parts` batches of consecutive examples, whose mean loss is the loss of `batch`.
 
-    Each has the key `preceding`: the numbers of sequences and of real tokens in the parts before it.
+    Each part has the key `preceding`: the numbers of sequences and of non-padding tokens in the parts before it.
     """
     if n_parts == 1:
         return [batch]
@@ -31,11 +31,14 @@ def split_micro_batch(batch: Batch, n_parts: int) -> list[Batch]:
 
 
 def continue_dropout(model: Finetuned, n_sequences: int, n_tokens: int) -> None:
-    """Gives the next forward pass the dropout masks that follow those of so many sequences and real tokens."""
+    """Advances the dropout masks of the next forward pass past `n_sequences` sequences and `n_tokens` tokens.
+
+    Padding tokens do not count.
+    """
     encoder = model.encoder
     width = encoder.tokens.embedding_dim
     for module in model.modules():
-        if isinstance(module, Dropout):  # most of them see a row for each real token
+        if isinstance(module, Dropout):  # most dropout modules see one row per non-padding token
             module.skip(n_tokens * width)
     if isinstance(model, BertClassifier):
         model.classifier.dropout.skip(n_sequences * width)

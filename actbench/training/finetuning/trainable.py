@@ -1,6 +1,6 @@
 """Selects the parameters that fine-tuning trains; the others stay bit-identical to their pre-trained values.
 
-The modes are RAFT's (Fang et al. 2023), their biases BitFit's (Ben Zaken et al. 2022, arXiv 2106.10199).
+The modes follow RAFT (Fang et al. 2023). Bias-only tuning follows BitFit (Ben Zaken et al. 2022, arXiv 2106.10199).
 """
 
 import functools
@@ -17,11 +17,12 @@ from actbench.nn.gpt import Gpt
 
 
 def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
-    """Freezes all parameters of a new fine-tuning model but its head and those that the mode trains.
+    """Freezes all parameters of a new fine-tuning model except its head and the parameters that `mode` trains.
 
-    Returns the number of trained parameters, excluding the head.
-    Random biases are entries drawn by the seed from all biases. The gradients of other entries are set to zero: AdamW
-    then leaves them alone, because biases have no weight decay.
+    Returns the number of trainable parameters, excluding the head.
+
+    The mode random-bias trains a random subset of all bias entries, chosen by `seed`. The gradients of the other
+    entries are set to zero. AdamW then leaves those entries unchanged, because biases have no weight decay.
     """
     parts = encoder_parts(model.encoder, pools=isinstance(model, BertClassifier))
     trained = []
@@ -39,10 +40,10 @@ def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
 
 
 def encoder_parts(encoder: Bert | Gpt, *, pools: bool) -> dict[str, list[nn.Parameter]]:
-    """The parameters of a pre-trained model that fine-tuning uses, in order: "bias", "activation" and "weight".
+    """Returns the pre-trained parameters that fine-tuning uses, in model order, as "bias", "activation" and "weight".
 
-    An activation's coefficients are never biases, whatever their name. The language-model head is not used, and a
-    BERT's pooler only where the task `pools`.
+    An activation's coefficients never count as biases, whatever their name. The language-model head is left out, and
+    BERT's pooler is included only if `pools` is true.
     """
     coefficients = activation_parameters(encoder)
     unused = ("head.",) if pools else ("head.", "pooler.")
@@ -61,7 +62,7 @@ def encoder_parts(encoder: Bert | Gpt, *, pools: bool) -> dict[str, list[nn.Para
 
 @functools.lru_cache  # a study calls this for each of its many fine-tunings
 def tunable(model: BertSection | GptSection, *, pools: bool) -> dict[str, int]:
-    """The size of each part of a model without its embeddings, counted without allocating them."""
+    """Counts the parameters in each group of `encoder_parts`, without allocating them and with one-row embeddings."""
     with torch.device("meta"):
         encoder = skeleton(model, vocab_size=1, length=1)
     return {part: _size(parameters) for part, parameters in encoder_parts(encoder, pools=pools).items()}

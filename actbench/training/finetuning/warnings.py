@@ -1,4 +1,4 @@
-"""What is said before a fine-tuning starts, while there is still time to change its settings."""
+"""Warnings that are given before fine-tuning starts, while the user can still change the settings."""
 
 from actbench.evaluation.load import recipe_of
 from actbench.evaluation.predict import encode_examples
@@ -9,7 +9,7 @@ from actbench.training.finetuning.plan import FinetunePlan
 
 
 class Warnings:
-    """Warns of each of a series of plans, and says nothing twice."""
+    """Logs the warnings for each plan in a series, without repeating any."""
 
     def __init__(self) -> None:
         self._once = Once()
@@ -18,7 +18,7 @@ class Warnings:
     def __call__(self, plan: FinetunePlan) -> None:
         with filtered(self._once):
             check_activations(recipe_of(plan.parent))
-            # The seeds draw other training examples, so their counts differ. Those of the first stand for all.
+            # Each seed samples different training examples, so the counts vary. Only the first seed's are reported.
             key = (plan.parent.id, plan.data.task.name, plan.settings.length)
             if key not in self._examined:
                 self._examined.add(key)

@@ -55,7 +55,7 @@ REQUIRED = {
     "attention_bias": False,
     "mlp_bias": False,
     "quantization_config": None,
-    "auto_map": None,  # it comes with code of its own
+    "auto_map": None,  # a model with this key needs custom code
 }
 REQUIRED_OF_ENCODERS = {"is_decoder": False, "tie_word_embeddings": True}
 REQUIRED_OF_LLAMAS = {"attention_dropout": 0.0}  # our dropout rate would also apply outside attention
@@ -104,18 +104,18 @@ def read_config(settings: Mapping[str, Any], where: str) -> Architecture:
     kind = settings.get("model_type")
     if not kind:
         kind = "roberta" if "Roberta" in str(settings.get("architectures")) else "bert"
-    if str(kind) not in KEYS:  # and its other keys may mean something else
+    if str(kind) not in KEYS:  # stop here: an unknown model type may give the other keys different meanings
         raise BadInput(Problem(f"{kind!r} is not supported", where, "model_type", f"supported: {', '.join(KEYS)}"))
     try:
         config = import_transformers().CONFIG_MAPPING[kind].from_dict(dict(settings))
-    except Exception as error:  # the library's own, which names the key
+    except Exception as error:  # raised by transformers; its message names the key
         raise BadInput(Problem(str(error).split("Error: ")[-1], where)) from None
     problems = [Problem(message, where, key) for key, message in _unsupported(settings, config, kind)]
     if problems:
         raise BadInput(problems)
     first_position = config.pad_token_id + 1 if kind == "roberta" else 0
     length = config.max_position_embeddings - first_position
-    if kind == "mistral" and config.sliding_window:  # up to that length, its attention is the ordinary one
+    if kind == "mistral" and config.sliding_window:  # up to that length, sliding-window attention equals full attention
         length = min(length, config.sliding_window)
     return Architecture(kind, _model_section(config, kind), config.vocab_size, length, first_position)
 
@@ -147,7 +147,7 @@ def _model_section(config: Any, kind: str) -> dict[str, Any]:
 
 
 def _rope_parameters(config: Any) -> dict[str, Any]:
-    """The settings of the rotary positions as version 5 of the library has them. Version 4 keeps them in two keys."""
+    """Returns the RoPE settings in the format of transformers 5. Version 4 keeps them in two keys."""
     rope = getattr(config, "rope_scaling", None) or getattr(config, "rope_parameters", None) or {}
     return {"rope_type": rope.get("type", "default"), "rope_theta": getattr(config, "rope_theta", None), **rope}
 
@@ -228,7 +228,7 @@ class WeightNames:
     activation: str
 
     def modules(self, n_layers: int) -> Iterator[tuple[str, list[str]]]:
-        """Every module's name in actbench, and those in `transformers`."""
+        """Yields each module's name in actbench, with the names of the matching modules in `transformers`."""
         for module, name in self.model.items():
             yield module, [name]
         for number in range(n_layers):
@@ -348,5 +348,5 @@ def _split_qkv(fused: Tensor, d_model: int) -> list[Tensor]:
 
 
 def _is_transposed(name: str, part: str) -> bool:
-    """Whether it is a GPT-2 matrix, which is stored as (inputs, outputs)."""
+    """Whether this is the weight of a GPT-2 linear layer, which is stored as (inputs, outputs)."""
     return part == "weight" and ".c_" in name

@@ -139,11 +139,11 @@ def write_code(
     width: int,
     setting: tuple[str, str],
 ) -> tuple[str, dict[str, Tensor]]:
-    """Returns source for subclasses of `bases` with each layer's activation, and the trained tensors by their keys.
+    """Returns the source of subclasses of `bases` that use each layer's activation, and the trained tensors by key.
 
-    A model that is made from the configuration alone starts with the values of `untrained`. `bases` are by their Auto
-    class. `setting` is the configuration's key for the activation, and the value that they are built with.
-    Raises BadInput for an activation that cannot be traced.
+    `bases` maps each Auto class to its model class. A model that is built from the configuration alone is initialised
+    with the values of `untrained`. `setting` is the configuration's key for the activation, and the placeholder value
+    with which the base classes are built. Raises BadInput if an activation cannot be traced.
     """
     functions: dict[str, str] = {}  # names by code
     starts: dict[str, int] = {}  # indices by JSON text
@@ -180,7 +180,10 @@ def write_code(
 
 
 def _as_json(tensor: Tensor) -> str:
-    """Returns the fewest values that broadcast to the tensor: coefficients per channel mostly start alike."""
+    """Returns, as JSON, the fewest values that broadcast to the tensor.
+
+    This keeps the file short, because per-channel coefficients are usually initialised to one value.
+    """
     for axis in range(tensor.ndim):
         if tensor.numel() and (tensor == tensor.narrow(axis, 0, 1)).all():
             tensor = tensor.narrow(axis, 0, 1)
@@ -188,7 +191,7 @@ def _as_json(tensor: Tensor) -> str:
 
 
 class _ThroughDetach(TorchFunctionMode):
-    """Rewrites the ways to change a coefficient behind autograd's back as changes of `coefficient.detach()`.
+    """Rewrites updates of a coefficient that bypass autograd as in-place updates of `coefficient.detach()`.
 
     torch.export fails on reading `.data` and drops an assignment to it. It also drops `torch.no_grad()`, without which
     a parameter cannot be changed in place.
@@ -209,7 +212,7 @@ class _ThroughDetach(TorchFunctionMode):
 
 
 class _Compute(nn.Module):
-    """An activation's `compute`, at its matched scale, as a module."""
+    """Wraps an activation's `compute`, including any scale matching, in a module."""
 
     def __init__(self, activation: Activation):
         super().__init__()
@@ -231,7 +234,7 @@ def _graph(activation: Activation, width: int) -> torch.export.ExportedProgram:
         if list(program.graph_module.children()):
             raise ValueError("it is several graphs")
     except Exception as error:  # torch may raise anything while tracing user code
-        hint = "torch.export must make one graph of it: use torch.where in the place of `if`, and no autocast"
+        hint = "torch.export must trace it as one graph: use torch.where instead of `if`, and no autocast"
         raise BadInput(Problem(f"cannot be exported: {error_text(error)}", key="model.activation", hint=hint)) from None
     return program
 

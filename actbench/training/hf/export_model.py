@@ -66,7 +66,8 @@ SUPPORTED: dict[str, tuple[Any, ...]] = {
 }
 SCALED = (".attention.output.weight", ".attention.output.bias", ".feed_forward.down.weight", ".feed_forward.down.bias")
 MODULE = "modeling_actbench"
-NEEDS_CODE = "load this model with trust_remote_code=True"  # as the activation's name, which an error then quotes
+# Stored as the activation's name, so that the load error quotes it.
+NEEDS_CODE = "load this model with trust_remote_code=True"
 # The heads that exported code offers besides the language model's.
 DECODER_HEADS = ("ForSequenceClassification", "ForTokenClassification")
 ENCODER_HEADS = (*DECODER_HEADS, "ForQuestionAnswering", "ForMultipleChoice")
@@ -93,11 +94,11 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     model = whole if isinstance(whole, Bert | Gpt) else whole.encoder  # without a classifier's head
     tokenizer = tokenizer_of(run)
     length = recipe.finetuning_length
-    if section.rotary:  # no weights limit it, and an import shortens a long context only to bound its memory
+    if section.rotary:  # RoPE sets no limit; an import shortens a long context only to bound its memory
         length = max(length, origin_of(run).get("length", 0))
     tokenizer.model_max_length = min(settings_of(run).length, length) if is_classifier else length
 
-    width = widths(section)["layers.0"]  # which all layers have
+    width = widths(section)["layers.0"]  # the same in all layers
     config = write_config({**vars(section), "d_ff": width}, kind, len(model.tokens.weight), length)
     _set_special_tokens(config, tokenizer, run)
     auto, base = _class_names(section, config, is_classifier=is_classifier)
@@ -118,7 +119,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     with new_folder(folder) as work:
         config.save_pretrained(work)
         tokenizer.save_pretrained(work)
-        # Version 4 of `transformers` knows these by their older names alone.
+        # Version 4 of `transformers` recognises these settings only by their older names.
         _update(work / "tokenizer_config.json", tokenizer_class="PreTrainedTokenizerFast")
         _update(work / "tokenizer_config.json", **_tokenizer_settings(tokenizer.backend_tokenizer))
         if layout_of(vars(section)) == "llama":
@@ -142,7 +143,7 @@ def _set_special_tokens(config: Any, tokenizer: Any, run: Run) -> None:
 
 
 def _tokenizer_settings(tokenizer: Tokenizer) -> dict[str, Any]:
-    """Returns what a model's own tokenizer class, such as BertTokenizerFast, must be told to read as this one does.
+    """Returns the settings with which a model's own tokenizer class, such as BertTokenizerFast, matches `tokenizer`.
 
     Such a class overrides these parts of tokenizer.json with its defaults: a cased BERT would lower-case its texts.
     """
@@ -189,13 +190,13 @@ def _weights(model: Bert | Gpt, section: BertSection | GptSection) -> dict[str, 
 def _unused_prefixes(
     run: Run, section: BertSection | GptSection, config: Any, *, is_classifier: bool
 ) -> tuple[str, ...]:
-    """Returns how the names of the weights begin that are left out: tied ones, and parts that were never trained."""
+    """Returns the name prefixes of the weights to leave out: tied weights, and parts that were never trained."""
     if is_classifier:
         return ("cls.", "lm_head.")
     prefixes = ["cls."] if has_untrained_head(run) else ["cls.predictions.decoder."]
     if config.tie_word_embeddings:
         prefixes.append("lm_head.")
-    # Before fine-tuning, only a published checkpoint's pooler is trained, and `transformers` has it with tanh alone.
+    # Before fine-tuning, only a published checkpoint has a trained pooler. `transformers` supports only tanh in it.
     is_pooler_untrained = "pooler" in origin_of(run).get("new", ["pooler"])
     if is_pooler_untrained or placement(section).get(POOLER) != POOLER_DEFAULT:
         prefixes.append(f"{config.model_type}.pooler.")
@@ -218,7 +219,7 @@ def _set_activation(config: Any, section: BertSection | GptSection, *, is_classi
 def _own_activations(
     config: Any, section: BertSection | GptSection, trained: list[Activation], untrained: list[Activation], auto: str
 ) -> tuple[str, dict[str, Tensor]]:
-    """Returns the code of models with these activations, and their coefficients. Points the configuration to it."""
+    """Returns the model code for these activations, and their coefficients. Updates `config` to refer to that code."""
     (base,) = config.architectures
     family = type(config).__name__.removesuffix("Config")
     bases = {auto: base, "AutoModel": f"{family}Model"}  # by their Auto class
@@ -264,13 +265,13 @@ def _check_classifier(run: Run) -> None:
         problems.append(Problem(message, key="model.positions", hint=f"pre-train with {', '.join(changes)}"))
     if placement(section)[POOLER] != POOLER_DEFAULT:
         message = "transformers has no classifier whose pooler is not tanh"
-        problems.append(Problem(message, key="model.activation_overrides", hint="pre-train without the pooler's"))
+        problems.append(Problem(message, key="model.activation_overrides", hint="do not override the pooler"))
     if problems:
         raise BadInput(problems)
 
 
 def _classifier(run: Run, model: BertClassifier | GptClassifier, config: Any) -> dict[str, Tensor]:
-    """Puts the task's labels into `config`, and returns the last layer. It gives a score in the table's unit."""
+    """Adds the task's labels to `config`, and returns the output layer's weights, rescaled to the labels' units."""
     labels = labels_of(task_of(run), run.info["data"])
     names = labels.classes or ("score",)
     config.id2label = dict(enumerate(names))
@@ -301,7 +302,7 @@ def model_type(model: BertSection | GptSection) -> str:
 
 
 def _model_problems(model: BertSection | GptSection) -> list[Problem]:
-    """Every key that keeps a model from being exported, with a value that would not."""
+    """Returns a problem for each key that prevents the export, with a supported value where there is one."""
     problems = []
     for key, values in SUPPORTED.items():
         if hasattr(model, key) and getattr(model, key) not in values:
@@ -317,7 +318,7 @@ def _model_problems(model: BertSection | GptSection) -> list[Problem]:
         problems.append(Problem("transformers has no model with different blocks", key="model.activation_overrides"))
     if any(has_gate for has_gate, _ in blocks) and layout_of(vars(model)) != "llama":
         message = "transformers has no such model with a gated activation"
-        problems.append(Problem(message, key="model.activation", hint="only a decoder with model.layout=llama has one"))
+        problems.append(Problem(message, key="model.activation", hint="only a GPT with model.layout=llama has one"))
     return problems
 
 

@@ -1,6 +1,6 @@
 """Imports a pretrained checkpoint as a finished run, optionally replacing its activation.
 
-The run's recipe records what is known, the model and tokenizer; it has no training text and no budget.
+The run's recipe records the model and the tokenizer. It has no training corpus and no budget.
 """
 
 import json
@@ -86,7 +86,7 @@ class ImportPlan(PlannedRun):
     identity: Identity
     runs: Path
     model: ModelSize
-    hardware: Hardware  # for follow-up runs
+    hardware: Hardware  # for downstream jobs: fine-tuning and evaluation
 
     @cached_property
     def folder(self) -> Path:
@@ -118,7 +118,7 @@ def checkpoint_recipe(source: Source) -> Recipe:
     corpus = source.data.get("corpus")
     model = source.data.get("model")
     if isinstance(corpus, dict) and corpus.get("source") != "checkpoint":
-        message = "a pretrained checkpoint is not trained on a text here"
+        message = "a pretrained checkpoint is not trained on a corpus here"
         hint = f"actbench pretrain --from {PREFIX}MODEL trains it further"
         raise BadInput(Problem(message, source.place("corpus.source"), "corpus.source", hint))
     if isinstance(model, dict):
@@ -171,7 +171,8 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
         raise BadInput(problems)
     model = model_size(recipe, checkpoint.architecture.vocab_size)
-    is_swapped = placement(recipe.model) != placement(original.model)  # then the original is built too, to compare
+    # If so, the original is also built, for comparison.
+    is_swapped = placement(recipe.model) != placement(original.model)
     check_weights_fit(model["parameters"], checkpoint.reference, COPIES + 1 if is_swapped else COPIES)
     checkpoint.check_is_as_configured()
     origin = checkpoint.facts()
@@ -191,7 +192,7 @@ def _usual_normalizer(vocabulary: Path) -> Any:
 
 
 def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
-    """Yields a problem for each slot that is gated in only one of `recipe` and `original`, or has another block."""
+    """Yields a problem for each site that is gated in only one of the two recipes, or whose custom block differs."""
     before = placement(original.model)
     for slot, spec in placement(recipe.model).items():
         if (spec.is_block or before[slot].is_block) and spec != before[slot]:
@@ -269,10 +270,10 @@ def import_model(plan: ImportPlan) -> Run:
 
 @torch.no_grad()
 def _logit_change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> dict[str, float]:
-    """How far the swap moves the logits of `tokens` (B, T): JSON data.
+    """Measures how much the swap changes the logits of `tokens` (B, T), and returns JSON data.
 
-    `rms` and `max` of the differences; `relative`, their RMS over the standard deviation of a position's logits; and
-    `same_top`, the fraction of positions whose likeliest token stays.
+    `rms` and `max` describe the differences. `relative` is their RMS divided by the standard deviation of a position's
+    logits. `same_top` is the fraction of positions whose top-1 token is unchanged.
     """
     before, after = (model.eval().logits(tokens) for model in (original, swapped))  # (B, T, V)
     difference = after - before
@@ -284,8 +285,8 @@ def _logit_change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> 
 
 
 def _report_swap(run: Run, swap: dict[str, float], remark: str) -> None:
-    message = f"{run.id}: the swap changes the logits by {swap['relative']:.2%} of their spread"
-    log.info(f"{message}; the likeliest token stays at {swap['same_top']:.1%} of the positions{remark}")
+    message = f"{run.id}: the swap changes the logits by {swap['relative']:.2%} of their standard deviation"
+    log.info(f"{message}; the top-1 token is unchanged at {swap['same_top']:.1%} of the positions{remark}")
 
 
 def _weights(plan: ImportPlan) -> Weights:
@@ -305,7 +306,7 @@ def _weights(plan: ImportPlan) -> Weights:
 
 
 def _model(recipe: Recipe, vocab_size: int, weights: Weights) -> tuple[Bert | Gpt, list[str]]:
-    """Returns the model with the weights loaded, and the parts they lack, which are initialised from the seed."""
+    """Returns the model with `weights` loaded, and the names of the missing parts, which are randomly initialised."""
     model = build(recipe.model, vocab_size, recipe.batch.length, recipe.seed)
     missing = model.load_state_dict(weights, strict=False).missing_keys
     return model, sorted({name.partition(".")[0] for name in missing if ".activation." not in name})

@@ -1,6 +1,6 @@
 """The README.md of an exported model: how to load it, what its run recorded, and the licence that it inherits.
 
-The card is made to be published, so it names none of the user's folders.
+The card is meant to be published, so it contains none of the user's paths.
 """
 
 import textwrap
@@ -53,7 +53,7 @@ def model_card(run: Run, auto: str, *, trust: bool) -> str:
 
 
 def _public_origin(run: Run) -> dict[str, Any]:
-    """Where the published model is from. Only a model from the hub is named: any other has the path of a folder."""
+    """Returns the pretrained model's origin. Its source is kept only if that is a hub ID, not a local path."""
     origin = origin_of(run)
     if not origin.get("commit"):
         origin.pop("from", None)

@@ -44,14 +44,15 @@ from actbench.training.runtime.footprint import check_weights_fit
 if TYPE_CHECKING:
     from tokenizers import Tokenizer
 
-# The first of each that exists is read; an index names the files that the weights are split into.
+# In each list, the first file that exists is used. An index file lists the shards of the weights.
 WEIGHTS = ("model.safetensors", "model.safetensors.index.json", "pytorch_model.bin", "pytorch_model.bin.index.json")
 VOCABULARIES = {"wordpiece": ("tokenizer.json", "vocab.txt"), "byte_bpe": ("tokenizer.json", "vocab.json")}
 TOKENIZER_FILES = (
     *("tokenizer.json", "vocab.txt", "vocab.json", "merges.txt"),
     *("added_tokens.json", "tokenizer_config.json", "special_tokens_map.json"),
 )
-GENERIC_TOKENIZERS = ("PreTrainedTokenizerFast", "TokenizersBackend")  # tokenizer.json as it is, in versions 4 and 5
+# The classes that load tokenizer.json unchanged, in versions 4 and 5.
+GENERIC_TOKENIZERS = ("PreTrainedTokenizerFast", "TokenizersBackend")
 HINT = "give the hub's ID, as in bert-base-uncased or ORG/NAME, or a folder"
 ID = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(@(?P<revision>[\w./-]+))?")
 LICENCE = re.compile(r"""\A---\n(?:.*\n)*?license:[ \t]*["']?([^\s"']+)["']?[ \t]*\n(?:.*\n)*?---""")
@@ -82,7 +83,7 @@ AS_BERT = {
     },
 }
 OLD_NORMS = {r"LayerNorm\.gamma$": "LayerNorm.weight", r"LayerNorm\.beta$": "LayerNorm.bias"}
-COPIES = 2  # of the weights while they are imported: as they are read, and in the model
+COPIES = 2  # copies of the weights in memory during an import: one as loaded, one in the model
 TYPES = "bert.embeddings.token_type_embeddings.weight"
 OF_A_LAYER = re.compile(r"\b(?:layer|layers|h)\.(\d+)\.")
 CONSTANTS = (".attn.bias", ".attn.masked_bias", ".inv_freq")  # older checkpoints store masks and rotary frequencies
@@ -129,7 +130,7 @@ class Checkpoint:
         return [file for file in self.weights if file.suffix != ".json"]
 
     def check_is_as_configured(self) -> None:
-        """Raises BadInput if the files hold another model than config.json describes. It reads no tensor's values."""
+        """Raises BadInput if the weight files do not match the model in config.json. Reads no tensor values."""
         names = [name for shard in self.shards for name in _tensor_names(shard)]
         if any(name.endswith(RECORD) for name in names):
             message = "was saved after actbench.swap, and config.json still names the activation that was replaced"
@@ -152,7 +153,7 @@ class Checkpoint:
 
     @property
     def vocabulary(self) -> Path:
-        """tokenizer.json, vocab.txt or vocab.json. Raises BadInput when there is none, or the last without merges."""
+        """tokenizer.json, vocab.txt or vocab.json. Raises BadInput if there is none, or vocab.json lacks merges.txt."""
         path = self._first(VOCABULARIES[self.tokenizer_kind], "no tokenizer")
         if path.name == "vocab.json" and not path.with_name("merges.txt").is_file():
             raise BadInput(Problem("a vocabulary without its merges", str(path), hint="put merges.txt beside it"))
@@ -163,7 +164,7 @@ class Checkpoint:
         readme = self.folder / "README.md"
         licence = LICENCE.match(readme.read_text("utf-8-sig", errors="replace")) if readme.is_file() else None
         used = [self.folder / "config.json", *self.weights, self.vocabulary]
-        if self.vocabulary.name != "tokenizer.json":  # which holds these itself
+        if self.vocabulary.name != "tokenizer.json":  # tokenizer.json already includes the merges and added tokens
             used += [self.folder / "merges.txt", self.folder / "added_tokens.json"]
         used.append(self.folder / "tokenizer_config.json")
         return {
@@ -174,7 +175,7 @@ class Checkpoint:
         }
 
     def tokenizer(self) -> Tokenizer:
-        """The tokenizer as `transformers` reads it, without truncation and padding; a decoder's has its special tokens.
+        """Returns the tokenizer as `transformers` loads it, without truncation or padding. A GPT's has special tokens.
 
         Raises BadInput when it cannot be read or does not fit the model. If the files do not specify casing, a BERT
         tokenizer lower-cases text only if its vocabulary has no capitals.
@@ -195,7 +196,7 @@ class Checkpoint:
                 loaded = transformers.AutoTokenizer.from_pretrained(
                     clean, config=config, local_files_only=True, trust_remote_code=False, **defaults
                 )
-            except Exception as error:  # the library's, and those of packages that a tokenizer would need
+            except Exception as error:  # from transformers, or from a package that the tokenizer needs
                 raise BadInput(Problem(f"cannot be read as a tokenizer: {first_line(error)}", str(path))) from None
         if not hasattr(loaded, "backend_tokenizer"):
             message = f"{type(loaded).__name__} is not supported, since it cannot be saved as a tokenizer.json"
@@ -231,7 +232,7 @@ class Checkpoint:
         vocab_size = self.architecture.vocab_size
         model_type = self.architecture.model_type
         if (kind := kind_of(tokenizer, path)) != self.tokenizer_kind:
-            message = f"holds a {kind} tokenizer: of a {model_type}, only a {self.tokenizer_kind} one is supported"
+            message = f"holds a {kind} tokenizer, but only {self.tokenizer_kind} is supported for a {model_type}"
             raise BadInput(Problem(message, str(path)))
         ids = tokenizer.get_vocab()
         specials = ROBERTA_SPECIALS if model_type == "roberta" else BERT_SPECIALS
@@ -263,7 +264,7 @@ class Checkpoint:
                 raise BadInput(Problem(f"{name} has shape {shapes}", path))
         for name in sorted(saved.keys() - expected.keys()):
             if OF_A_LAYER.search(name) and not name.endswith(CONSTANTS):
-                hint = "without it, this would be another model than the one that was saved"
+                hint = "leaving it out would give a different model from the saved one"
                 raise BadInput(Problem(f"{name} is not a part of the model in config.json", path, hint=hint))
 
         by_parameter = {expected[name]: tensor for name, tensor in weights.items()}
@@ -285,7 +286,7 @@ class Checkpoint:
         return sum(parameter.numel() for parameter in self._skeleton().parameters())
 
     def _skeleton(self) -> Any:
-        """The model of `transformers` on the meta device. It says which weights there are, and which are tied."""
+        """Builds the `transformers` model on the meta device, to find which weights exist and which are tied."""
         import torch
 
         transformers = import_transformers()
@@ -309,7 +310,7 @@ class Checkpoint:
         return skeleton
 
     def _read(self, expected: Collection[str], prefix: str) -> Weights:
-        """The tensors of all files, by their names in the skeleton. A model without a head saves no `prefix`.
+        """Returns the tensors of all files, by their names in the skeleton. Adds `prefix`, which headless models omit.
 
         `from_pretrained` would rename and tie them differently in versions 4 and 5 of the library.
         """
@@ -393,7 +394,7 @@ def open_checkpoint(reference: str) -> Checkpoint:
         return _from_hub(match["name"], match["revision"])
     except BadInput:
         raise
-    except Exception as error:  # the client's, its HTTP library's or the system's, depending on the version
+    except Exception as error:  # from the hub client, its HTTP library or the OS, depending on the version
         raise unusable(error, reference, match["revision"], "", HINT) from error
 
 
@@ -411,7 +412,7 @@ def _from_hub(name: str, revision: str | None) -> Checkpoint:
     siblings = [] if OFFLINE else HfApi().model_info(name, revision=revision, timeout=TIMEOUT_S).siblings or []
     disable_progress_bars()  # the library shows them even for cached files
     checkpoint = download("config.json", "generation_config.json", "README.md", *TOKENIZER_FILES)
-    if OFFLINE or not checkpoint.architecture:  # reading it raises for what is not supported
+    if OFFLINE or not checkpoint.architecture:  # reading the architecture raises for an unsupported model
         return checkpoint
     names = {sibling.rfilename for sibling in siblings}
     first = next((file for file in WEIGHTS if file in names), WEIGHTS[0])

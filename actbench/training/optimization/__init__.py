@@ -1,1 +1,1 @@
-"""The optimiser: its groups and schedule, Muon, and what is special about the coefficients of activations."""
+"""The optimiser: parameter groups, the learning rate schedule, Muon, and the handling of activation coefficients."""

@@ -1,6 +1,6 @@
-"""Finds what a recipe's `optimizer` speaks of in a user's own model: its layers, their matrices and its activations.
+"""Finds the layers, weight matrices and activations of a user's own model, for the recipe's `optimizer` settings.
 
-A layer is a member of a ModuleList or a Sequential that has at least two matrices.
+A layer is an element of a ModuleList or a Sequential that contains at least two weight matrices.
 """
 
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt
 from actbench.nn.moe.experts import MixtureOfExperts
 
-ROUTERS = ("gate", "router")  # what models call the router that stands beside their `experts`
+ROUTERS = ("gate", "router")  # common attribute names of the router in a module that has `experts`
 
 
 def is_users_model(model: nn.Module) -> bool:
@@ -27,7 +27,7 @@ def is_users_model(model: nn.Module) -> bool:
 
 
 def activations_of(model: nn.Module) -> dict[str, Activation]:
-    """Like `activation_slots`, and also those that `swap` or `create` has given to a user's model."""
+    """Like `activation_slots`, but also finds the activations that `swap` or `create` put into a user's model."""
     if not is_users_model(model):
         return activation_slots(model)
     layer_of: dict[nn.Module, str] = {}
@@ -41,14 +41,17 @@ def activations_of(model: nn.Module) -> dict[str, Activation]:
         inner.update(module.modules())
         outside_layers = POOLER if POOLER in name.split(".") else f"model.{name}"
         slot = layer_of.get(module, outside_layers)
-        if slot in activations:  # as those of experts do, all of a layer's activations share its settings
+        if slot in activations:  # several activations in one layer share its settings, like experts
             slot = expert_slot(slot, len(activations))
         activations[slot] = module
     return activations
 
 
 def settings_by_slot(model: nn.Module, section: OptimizerSection) -> dict[str, ActivationOptimizer]:
-    """The settings for each of `activations_of`. Raises BadInput for an override of a layer that the model lacks."""
+    """Returns the optimiser settings for each site in `activations_of`.
+
+    Raises BadInput if an override names a layer that the model lacks.
+    """
     activations = activations_of(model)
     slots = list(map(recipe_slot, activations))
     if is_users_model(model):  # a layer counts even if its activation was not swapped
@@ -60,7 +63,7 @@ def settings_by_slot(model: nn.Module, section: OptimizerSection) -> dict[str, A
 
 
 def layer_matrices(model: nn.Module) -> list[nn.Parameter]:
-    """The weights of the layers' linear maps, and stacks of them for experts."""
+    """Returns the weight matrices inside the model's layers, including the stacked matrices of experts."""
     matrices: list[nn.Parameter] = []
     for layer in _layers(model):
         matrices += _matrices(layer)

@@ -1,4 +1,4 @@
-"""What the training loop does for coefficients that are whitened, or clipped apart from the weights."""
+"""Whitening and separate gradient clipping for the coefficients of activations."""
 
 from collections.abc import Callable
 
@@ -13,16 +13,19 @@ from actbench.errors import BadInput, Problem
 from actbench.training.optimization.any_model import activations_of, settings_by_slot
 from actbench.training.runtime.distributed import World
 
-SAMPLE_TOKENS = 4096  # of the batch on which the whitening is measured
+SAMPLE_TOKENS = 4096  # tokens on which the whitening matrix is estimated
 
 
 def clipped_together(model: nn.Module, section: OptimizerSection) -> list[list[nn.Parameter]]:
-    """The parts of a model that are each clipped by their own norm: the weights, then coefficients clipped apart."""
+    """Returns the parameter sets that are each clipped by their own gradient norm.
+
+    The weights come first. Any coefficients with separate gradient clipping (`clip_apart`) form a second set.
+    """
     settings = settings_by_slot(model, section)
-    apart = nn.ModuleList(module for slot, module in activations_of(model).items() if settings[slot].clip_apart)
-    coefficients = set(apart.parameters())
+    separate = nn.ModuleList(module for slot, module in activations_of(model).items() if settings[slot].clip_apart)
+    coefficients = set(separate.parameters())
     weights = [parameter for parameter in model.parameters() if parameter not in coefficients]
-    return [weights, list(apart.parameters())] if coefficients else [weights]
+    return [weights, list(separate.parameters())] if coefficients else [weights]
 
 
 def measure_whitening(
@@ -33,10 +36,10 @@ def measure_whitening(
     forward: Callable[[Batch], object],
     world: World,
 ) -> None:
-    """Measures the matrix of each whitened group that starts to learn in this step, whose first micro-batch is `batch`.
+    """Estimates the whitening matrix of each whitened parameter group that becomes trainable in this step.
 
-    The result does not depend on the number of processes, and all of them get the same. Raises BadInput for
-    coefficients that cannot be whitened.
+    `batch` is the step's first micro-batch. All processes get the same result, which does not depend on their number.
+    Raises BadInput if coefficients cannot be whitened.
     """
     starting = [group for group in optimizer.param_groups if step == (group["unfreeze_after"] or 0)]
     groups = {group["slot"]: group for group in starting if WHITENING in group}
@@ -62,7 +65,7 @@ def measure_whitening(
 
 
 def _first_sequences(batch: Batch, world: World) -> Batch:
-    """The first SAMPLE_TOKENS or so of the micro-batch of which each process has a part."""
+    """Returns about the first SAMPLE_TOKENS tokens of the micro-batch, gathered from all processes."""
     if not isinstance(batch, dict) or "tokens" not in batch:  # a user's own kind of batch
         return batch
     device = batch["tokens"].device

@@ -1,8 +1,8 @@
 """Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon): momentum whose singular values are all set near 1.
 
-Its steps are scaled to the size of AdamW's, so that both can share a rate and a weight decay (Liu et al. 2025, Muon is
-Scalable for LLM Training, arXiv 2502.16982). torch.optim.Muon does the same, but it always computes in bf16, which is
-several times slower on a CPU without bf16 units, and it takes no stack of experts' matrices.
+Updates are scaled to the size of AdamW's, so that both optimisers can share a learning rate and a weight decay (Liu et
+al. 2025, Muon is Scalable for LLM Training, arXiv 2502.16982). torch.optim.Muon does the same, but it does not accept
+stacked expert matrices, and it always computes in bf16, which is several times slower on a CPU without bf16 units.
 
 Shapes: O outputs and I inputs of a matrix; the matrices of E experts are (E, O, I).
 """
@@ -25,13 +25,14 @@ from actbench.training.optimization.any_model import is_users_model, layer_matri
 MUON = "muon"  # the name of the group of parameters that Muon trains
 ITERATIONS, COEFFICIENTS = 5, (3.4445, -4.7750, 2.0315)  # of the Newton-Schulz iteration, as Jordan et al. tuned them
 ADAMW_RMS = 0.2  # the typical root mean square of AdamW's update
-# Small matrices of one shape are orthogonalized together: calling their products takes as long as computing them.
+# Small matrices of the same shape are orthogonalized as a batch, because a call's overhead is as large as its work.
 MAX_STACK = 1 << 18  # elements
 # A dead unit's momentum decays into the denormal numbers and stays there. They make a CPU's matrix products many times
 # slower, so momentum below this size is set to zero. It is far too small to move a weight.
 NEGLIGIBLE = 1e-25
 
-# The matrices in each parameter. A user's block may keep gate and up in one, and each needs a step of its own.
+# Views of the matrices in each parameter. A user's block may fuse the gate and up projections, and each needs its own
+# update.
 Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
 
 
@@ -48,12 +49,12 @@ class AdamWWithMuon(torch.optim.AdamW):
         **adamw: Any,
     ):
         super().__init__(params, **adamw)
-        self.momentum = momentum  # of Muon; not in its group, which a checkpoint without it would replace
+        self.momentum = momentum  # not in the parameter group, where loading a checkpoint that lacks it would drop it
         self.views = views or {}
         self.dtype = dtype  # in which the updates are orthogonalized
 
     def step(self, closure: Callable[[], Any] | None = None) -> Any:
-        """Takes one step. Muon's parameters have no gradient afterwards, which is why AdamW passes over them."""
+        """Takes one step. Muon clears the gradients of its parameters, so AdamW skips them."""
         with torch.enable_grad():
             loss = None if closure is None else closure()
         for group in self.param_groups:
@@ -75,9 +76,9 @@ class AdamWWithMuon(torch.optim.AdamW):
                 matrix = _wide(view(weight))
                 by_shape[matrix.shape].append((matrix, _wide(view(update))))
         for shape, pairs in by_shape.items():
-            at_once = max(1, MAX_STACK // shape.numel())
-            for first in range(0, len(pairs), at_once):
-                matrices, updates = zip(*pairs[first : first + at_once], strict=True)
+            stack_size = max(1, MAX_STACK // shape.numel())
+            for first in range(0, len(pairs), stack_size):
+                matrices, updates = zip(*pairs[first : first + stack_size], strict=True)
                 for matrix, step in zip(matrices, orthogonalized(torch.stack(updates).to(self.dtype)), strict=True):
                     matrix.add_(step, alpha=-lr * ADAMW_RMS * math.sqrt(shape[-1]))
 
@@ -91,7 +92,7 @@ class AdamWWithMuon(torch.optim.AdamW):
 
 
 def muon_dtype(device: str, precision: str) -> torch.dtype:
-    """bf16 in a bf16 run on an NVIDIA GPU, as in Muon's own code. fp32 in every other run."""
+    """Returns bf16 for a bf16 run on an NVIDIA GPU, following Muon's reference code, and fp32 otherwise."""
     return torch.bfloat16 if (device, precision) == ("cuda", "bf16") else torch.float32
 
 

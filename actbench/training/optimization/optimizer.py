@@ -1,4 +1,4 @@
-"""The optimiser and its groups of parameters, and the learning rate as a function of progress."""
+"""Builds the optimiser and its parameter groups, and implements the learning rate schedule."""
 
 import math
 from typing import Any
@@ -18,12 +18,14 @@ from actbench.training.optimization.muon import MUON, AdamWWithMuon, block_matri
 def make_optimizer(
     model: nn.Module, section: OptimizerSection, muon_dtype: torch.dtype = torch.float32
 ) -> torch.optim.AdamW:
-    """Fused AdamW over a model's matrices (with weight decay), vectors (without) and the activations' coefficients.
+    """Returns fused AdamW with groups for matrices (with weight decay), vectors (without) and coefficients.
 
-    Coefficients with equal settings share a group, named "activation" or with its slots. Frozen ones are in no group.
-    Each group has its peak rate as "peak_lr", its schedule as "schedule", and as "unfreeze_after" the number of steps
-    for which `unfreeze` keeps it frozen. If the section asks for Muon, the blocks' matrices are a group of their own.
-    So are the whitened coefficients of each "slot"; `measure_whitening` gives them their matrix.
+    Activation coefficients with equal settings share a group, which is named "activation" or after its layers. Frozen
+    coefficients are in no group. If `section` selects Muon, the blocks' weight matrices form their own group. So do the
+    whitened coefficients of each activation site ("slot"); `measure_whitening` adds their whitening matrix.
+
+    Each group has the extra keys "peak_lr" (its peak learning rate), "schedule", and "unfreeze_after" (the number of
+    steps for which `unfreeze` keeps it frozen).
     """
     coefficients = set(nn.ModuleList(activations_of(model).values()).parameters())
     trained = [p for p in model.parameters() if p.requires_grad and p not in coefficients]
@@ -44,7 +46,7 @@ def make_optimizer(
 
 
 def plain_adamw(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
-    """AdamW over matrices and vectors alone. The checkpoints that 0.5.0 saved of a user's model have these groups."""
+    """Returns AdamW with only the matrix and vector groups, as in checkpoints that 0.5.0 saved of a user's model."""
     trained = [p for p in model.parameters() if p.requires_grad]
     groups = [
         _group("matrices", [p for p in trained if p.ndim >= 2], section.lr, section.weight_decay),
@@ -58,7 +60,7 @@ def plain_adamw(model: nn.Module, section: OptimizerSection) -> torch.optim.Adam
 def unfreeze(optimizer: torch.optim.Optimizer, step: int) -> None:
     """Keeps each group with "unfreeze_after" frozen for that many steps, then unfreezes it.
 
-    AdamW creates a parameter's moments at its first gradient, so theirs start fresh.
+    AdamW creates a parameter's moments at its first gradient, so an unfrozen group starts with fresh moments.
     """
     for group in optimizer.param_groups:
         if group["unfreeze_after"]:
@@ -96,7 +98,7 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
 
 
 def _resolved(activation: Activation, setting: ActivationOptimizer, section: OptimizerSection) -> tuple[Any, ...]:
-    """Returns rate, weight decay, schedule and unfreeze_after. The activation's defaults fill the recipe's gaps."""
+    """Returns (learning rate, weight decay, schedule, unfreeze_after), using the activation's defaults if unset."""
     multiplier = activation.lr_multiplier if setting.lr_multiplier is None else setting.lr_multiplier
     lr = section.lr * multiplier if setting.lr is None else setting.lr
     decay = activation.weight_decay if setting.weight_decay is None else setting.weight_decay
@@ -123,16 +125,16 @@ def _group(
 
 
 def set_learning_rates(optimizer: torch.optim.Optimizer, section: ScheduleSection, progress: float) -> None:
-    """Sets each group's rate for `progress`, the fraction of the budget that is used up."""
+    """Sets each group's learning rate for `progress`, the fraction of the budget that is used up."""
     for group in optimizer.param_groups:
-        group["lr"] = group["peak_lr"] * _rate(section, progress, decays=group["schedule"] != "constant")
+        group["lr"] = group["peak_lr"] * _lr_factor(section, progress, decays=group["schedule"] != "constant")
 
 
 def set_eps(optimizer: torch.optim.Optimizer, section: OptimizerSection, step: int) -> None:
     """Makes torch's AdamW add eps before the bias correction in the step with this index, if the section asks for it.
 
-    torch divides by sqrt(v / c) + eps, where c = 1 - beta2^t. The other way divides by (sqrt(v) + eps) / sqrt(c), which
-    is the same with eps / sqrt(c) for eps.
+    torch divides by sqrt(v / c) + eps, where c = 1 - beta2^t. Adding eps before the correction means dividing by
+    (sqrt(v) + eps) / sqrt(c), which is torch's formula with eps replaced by eps / sqrt(c).
     """
     if section.eps_before_bias_correction:
         for group in optimizer.param_groups:
@@ -140,8 +142,8 @@ def set_eps(optimizer: torch.optim.Optimizer, section: OptimizerSection, step: i
             group["eps"] = section.eps / math.sqrt(1 - section.betas[1] ** t)
 
 
-def _rate(section: ScheduleSection, progress: float, *, decays: bool) -> float:
-    """The fraction of the peak rate: a linear warm-up, then a linear or cosine decay to `final_fraction`."""
+def _lr_factor(section: ScheduleSection, progress: float, *, decays: bool) -> float:
+    """Returns the fraction of the peak learning rate: linear warm-up, then any decay to `final_fraction`."""
     warmup = section.warmup_fraction
     final = section.final_fraction
     if progress < warmup:

@@ -23,25 +23,26 @@ Passes = Callable[[], object]  # forward and backward passes, which leave their 
 
 
 class CompilerGuard:
-    """Runs a training's passes: compiled if `hardware` says so, and for as long as that works.
+    """Runs the forward and backward passes, compiled if `hardware` says so and for as long as compiling works.
 
-    `key` is the user's name for the setting that turns compiling on.
+    `key` is the setting that turns compilation on, as error messages name it.
     """
 
     def __init__(self, module: RecipeModule, fabric: Fabric, hardware: Hardware, key: str):
         self.module, self.fabric, self.key = module, fabric, key
-        self.hardware = hardware  # as the training began
-        self.wrapped = fabric.setup_module(module, move_to_device=False)  # passes that are undone need a new wrapper
+        self.hardware = hardware  # the settings at the start of training
+        # DDP needs a new wrapper after a discarded pass.
+        self.wrapped = fabric.setup_module(module, move_to_device=False)
         self.has_failed = False
         self.n_compilations = 0  # rises in each step that compiles a graph, checks one, or fails to compile
-        self._checked_graph: object = None  # the last one whose compiled gradient was checked
+        self._checked_graph: object = None  # the last graph whose compiled gradient was checked
 
     @property
     def is_compiling(self) -> bool:
         return self.hardware.compiled and not self.has_failed
 
     def compile(self, compile_model: Callable[[], object]) -> None:
-        """Has the model compiled, if the run is. The compiler does most of its work later, in the passes."""
+        """Calls `compile_model` if the run is compiled. torch.compile is lazy, so most of the work happens later."""
         if self.is_compiling:
             try:
                 compile_model()
@@ -49,7 +50,7 @@ class CompilerGuard:
                 self._stop_compiling(compiler_error(error))
 
     def run_step(self, passes: Passes, graph: object, step: int) -> None:
-        """Runs the passes of a step. `graph` describes what is compiled: each new one has its gradient checked."""
+        """Runs a step's passes. `graph` identifies the compiled graph, and a new graph has its gradient checked."""
         if not self.is_compiling or graph == self._checked_graph:
             self.run(passes)
             return
@@ -58,10 +59,10 @@ class CompilerGuard:
             self._checked_graph = graph
 
     def run(self, passes: Passes) -> None:
-        """Runs the passes. If they fail when compiled, runs them again, and all later ones, without the compiler.
+        """Runs the passes. If they fail when compiled, repeats them in eager mode and stays in eager mode.
 
-        Any pass may compile, the backward one too, and a failure can have any type. It was the compiler's if the same
-        passes succeed without it.
+        Any pass may trigger compilation, including the backward pass, and the exception can have any type. A failure is
+        attributed to the compiler if the same passes succeed in eager mode.
         """
         reason = None
         if self.is_compiling:
@@ -72,7 +73,7 @@ class CompilerGuard:
             except Exception as error:
                 if isinstance(error, ActbenchError) or is_out_of_memory(error):
                     raise
-                if not self.module.world.all_arrive():  # the others are in the middle of the step
+                if not self.module.world.all_arrive():  # the other processes are still inside the step
                     raise
                 reason = compiler_error(error)
             self.discard_passes(n_losses, reason)
@@ -103,23 +104,23 @@ class CompilerGuard:
             restore_model()
             self.fall_back(f"{reason} (torch {torch.__version__})")
             self.run(passes)
-        # Matrices that start at zero hide all that comes before them, until they have taken a step.
+        # A zero-initialised projection blocks the gradient of everything before it until its first update.
         return step > 0 or not any(world.all_gather(reference.has_zeros))
 
     def discard_passes(self, n_losses: int, reason: str) -> None:
-        """Undoes passes that ended in an error; there were `n_losses` losses before them."""
+        """Undoes passes that ended in an error. `n_losses` is the length of `module.losses` before them."""
         if self.hardware.strategy == "fsdp" and not abandon_sharded_passes(self.module.model):
             raise self._cannot_compile(reason)
         self._forget_passes(n_losses)
 
     def _forget_passes(self, n_losses: int) -> None:
-        """Drops the gradients and the losses of the passes since there were `n_losses` losses."""
-        if self.hardware.strategy == "ddp":  # its wrapper would wait for missing gradients, or regroup its sums
+        """Clears the gradients, and drops all but the first `n_losses` losses."""
+        if self.hardware.strategy == "ddp":  # DDP's wrapper would wait for missing gradients, or regroup its buckets
             del self.wrapped
             gc.collect()
             self.wrapped = self.fabric.setup_module(self.module, move_to_device=False)
         self.module.model.zero_grad()
-        take_decisions(self.module.model)  # those of a failed pass would keep all of its tensors alive
+        take_decisions(self.module.model)  # the routing decisions of a failed pass would keep its tensors alive
         del self.module.losses[n_losses:]
 
     def _stop_compiling(self, reason: str) -> None:
@@ -128,11 +129,11 @@ class CompilerGuard:
         self.fall_back(reason)
 
     def fall_back(self, reason: str) -> None:
-        """Goes on without the compiler. The precision stays, so that the run can be compared with a compiled one."""
+        """Switches to eager mode. The precision is kept, so that the run stays comparable with a compiled run."""
         self.has_failed = True
         self.n_compilations += 1
         if self.module.world.is_rank_zero:
             log.warning(f"compiling failed, so training is uncompiled and takes up to twice as long: {reason}")
 
     def _cannot_compile(self, reason: str) -> BadInput:
-        return BadInput(Problem(f"compiling failed: {reason}", key=self.key, hint="never trains without"))
+        return BadInput(Problem(f"compiling failed: {reason}", key=self.key, hint="set it to never"))

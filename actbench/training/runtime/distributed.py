@@ -1,4 +1,4 @@
-"""The processes that train one run together, and how a model is spread over them.
+"""Distributed training: connects the processes of one run, and replicates or shards the model across them.
 
 All processes run the same code, but only the first writes the run's folder. With DDP each process has the whole model,
 with FSDP2 a shard of every tensor. FSDP gathers a block's weights before the block runs, so activations see whole rows;
@@ -34,12 +34,12 @@ from actbench.store.cuda import has_cuda
 from actbench.training.runtime.hardware import Hardware
 
 T = TypeVar("T")
-ARRIVAL = timedelta(minutes=2)  # by which processes that do the same work may differ, if they compile
+ARRIVAL = timedelta(minutes=2)  # how long to wait for the other processes, which may still be compiling
 
 
 @dataclass(frozen=True)
 class World:
-    """This process, number `rank` of `size`. `group` connects their CPUs, so that messages do not wait for GPUs."""
+    """This process's `rank` among `size` processes. `group` is a CPU group, so messages do not wait for the GPUs."""
 
     rank: int = 0
     size: int = 1
@@ -94,7 +94,7 @@ class World:
 
 
 def launch_variables(hardware: Hardware) -> dict[str, str]:
-    """The variables by which torchrun describes this process, whether torchrun, srun or actbench itself started it.
+    """Returns torchrun's environment variables for this process, whether torchrun, srun or actbench started it.
 
     Empty if no launcher has started the run's other processes, as in the shell of `srun --ntasks=4 --pty bash`. A run
     of one process trains alone in any of srun's tasks.
@@ -128,7 +128,7 @@ def is_main_process(hardware: Hardware) -> bool:
 
 @contextlib.contextmanager
 def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, World]]:
-    """Connects the processes of the run. Raises BadInput if they are not as many as the recipe says, or lack GPUs."""
+    """Connects the run's processes. Raises BadInput if their number differs from the recipe's, or GPUs are missing."""
     variables = launch_variables(hardware)
     devices = int(variables.get("LOCAL_WORLD_SIZE", 1))
     size = int(variables.get("WORLD_SIZE", 1))
@@ -141,7 +141,7 @@ def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, Worl
         return
     if hardware.device == "cuda":
         gpus = torch.cuda.device_count()
-        if devices > gpus:  # not checked in planning, which a cluster's login node does too
+        if devices > gpus:  # not checked in planning, which may run on a login node without GPUs
             raise BadInput(Problem(f"{devices} GPUs are needed, and this machine has {gpus}", key="hardware.devices"))
         torch.cuda.set_device(int(variables["LOCAL_RANK"]))
     os.environ.setdefault("OMP_NUM_THREADS", str(hardware.threads))
@@ -177,7 +177,7 @@ def _strategy(recipe: Recipe, hardware: Hardware) -> Strategy:
     # Some parameters get no gradient in some steps: BERT's pooler, and frozen coefficients.
     settings = coefficient_settings(recipe.optimizer, slot_names(recipe.model.family, recipe.model.n_layers)).values()
     unused = recipe.model.family == "bert" or any(slot.frozen or slot.unfreeze_after for slot in settings)
-    unused = unused or has_custom_block(recipe.model)  # it may hold a matrix that its options switch off
+    unused = unused or has_custom_block(recipe.model)  # a user's block may have a layer that its options switch off
     return DDPStrategy(find_unused_parameters=unused, broadcast_buffers=False)
 
 
@@ -196,7 +196,7 @@ def _shard(module: nn.Module, mesh: Any) -> nn.Module:
 
 
 def abandon_sharded_passes(model: Any) -> bool:
-    """Readies a sharded model for a new pass after an error in one. Returns False if torch is too old for that."""
+    """Resets a sharded model after a pass has failed. Returns False if torch is too old to support that."""
     if not hasattr(model, "reset_iter_state"):
         return False
     model.reset_iter_state()
@@ -213,7 +213,7 @@ def average_unsharded_gradients(model: nn.Module, world: World) -> None:
 
 
 def clip_gradients(parameters: list[nn.Parameter], limit: float) -> Tensor:
-    """Scales all gradients so that their total norm is at most `limit`; returns the norm before."""
+    """Scales the gradients so that their total norm is at most `limit`. Returns the norm before clipping."""
     parameters = [parameter for parameter in parameters if parameter.grad is not None]
     sharded = [p for p in parameters if isinstance(p.grad, DTensor)]
     if not sharded:

@@ -1,7 +1,7 @@
-"""How much memory and disk a pre-training run needs, and into how many pieces its micro-batches are split to fit.
+"""Estimates the memory and disk space of a pre-training run, and how far to split its micro-batches to fit.
 
-The estimates leave the activation out, so both runs of a pair are split alike. benchmarks/ladder_memory.py holds them
-against counted tensors.
+The estimates ignore the activation function, so paired runs are split in the same way. benchmarks/ladder_memory.py
+compares the estimates with measured tensor sizes.
 """
 
 from actbench.config import Recipe
@@ -15,11 +15,11 @@ from actbench.training.runtime.machine import gpu_bytes, machine_bytes
 
 PARAMETER_BYTES = 20  # weight, gradient and two moments in fp32, and copies during a step
 WEIGHT_BYTES = 4  # in fp32
-# What no way of training can do without: the weight, its gradient, and AdamW's two moments or Muon's one.
+# The minimum for any kind of training: the weight, its gradient, and AdamW's two moments or Muon's one.
 LEAST_BYTES = {"adamw": 4 * WEIGHT_BYTES, "muon": 3 * WEIGHT_BYTES}
 BUCKET_BYTES = 4  # DDP copies the gradients into buckets, in which it averages them
-GATHERED_BLOCKS = 2  # FSDP has the whole of the block that computes, and of the next
-STORED_BYTES = 16  # of a parameter on disk: the final weight, and the checkpoint's weight and two moments
+GATHERED_BLOCKS = 2  # FSDP holds the current block and the next one unsharded
+STORED_BYTES = 16  # per parameter on disk: the final weight, and the checkpoint's weight and two moments
 LOGIT_BYTES = 12  # the loss holds up to three copies of a chunk
 # For each attention score: a block keeps its probability, and with dropout a mask and a copy. While a block computes,
 # it also holds the scores before softmax and the hashes of dropout.
@@ -34,8 +34,8 @@ def parameters(recipe: Recipe) -> int:
     return int(size(with_gelu(recipe.model), recipe.tokenizer.vocab_size, recipe.batch.length)["parameters"])
 
 
-def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1, device: str = "cuda") -> float:
-    """The peak memory of each process that trains uncompiled on that device. Compiled, it needs less."""
+def memory_bytes(recipe: Recipe, precision: str, oom_splits: int = 1, device: str = "cuda") -> float:
+    """Estimates the peak memory per process in eager mode on this device. A compiled run needs less."""
     model, batch = recipe.model, recipe.batch
     moe = getattr(model, "moe", None)
     inner_width = moe.top_k * (moe.d_expert + model.d_model) if moe else model.d_ff
@@ -45,7 +45,7 @@ def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1, device: str = 
     if model.attention != "softmax":
         block_bytes += _kernel_bytes(recipe)
     kept_blocks = 1 + model.n_layers / 10 if recipe.hardware.checkpoint_activations else model.n_layers
-    tokens = batch.sequences // batch.accumulate // recipe.hardware.processes // pieces * batch.length
+    tokens = batch.sequences // batch.accumulate // recipe.hardware.processes // oom_splits * batch.length
     activations = HEADROOM * tokens * block_bytes * (kept_blocks + 1)  # one more for the backward pass
     if _keeps_scores(recipe, device):
         score_bytes = KEPT_SCORE_BYTES + (KEPT_DROPOUT_BYTES if model.dropout else 0)
@@ -55,7 +55,7 @@ def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1, device: str = 
 
 
 def _bytes_per_parameter(recipe: Recipe) -> float:
-    """What one process holds for each parameter of the whole model."""
+    """Returns the bytes that one process holds per parameter of the whole model."""
     hardware = recipe.hardware
     if hardware.processes == 1:
         return PARAMETER_BYTES
@@ -65,11 +65,11 @@ def _bytes_per_parameter(recipe: Recipe) -> float:
 
 
 def _kernel_bytes(recipe: Recipe) -> int:
-    """What Based or ReBased keeps for each token of a block, in fp32."""
+    """Returns the bytes that Based or ReBased attention saves for the backward pass, per token and block, in fp32."""
     model, length = recipe.model, recipe.batch.length
     d_head = model.d_model // model.n_heads
     chunk = chunk_length(d_head)
-    numbers = 2 * min(length, chunk + EXACT_KEYS)  # the scores and weights that are written out
+    numbers = 2 * min(length, chunk + EXACT_KEYS)  # the scores and weights that are materialised
     if length > chunk:
         numbers += 2 * d_head**2  # the features of its query and its key
     return 4 * model.n_heads * numbers
@@ -85,12 +85,15 @@ def _keeps_scores(recipe: Recipe, device: str) -> bool:
 
 
 def host_bytes(recipe: Recipe) -> int:
-    """The main memory of a process that trains on a GPU. The model is built there, and checkpoints pass through it."""
+    """Estimates the host memory of a GPU run, which builds its model and stages its checkpoints on the host."""
     return PROCESS_BYTES + STORED_BYTES * parameters(recipe)
 
 
 def device_bytes(device: str) -> int:
-    """The memory of the GPU, or of the machine. What is free changes, and would split a pair's runs differently."""
+    """Returns the GPU's total memory, or a fixed share of the machine's.
+
+    Free memory is not used, because it varies, and paired runs could then be split differently.
+    """
     if device == "cuda":
         return gpu_bytes()
     return int(MACHINE_SHARE * machine_bytes())
@@ -123,7 +126,7 @@ def check_model_fits(recipe: Recipe, hardware: Hardware, n_parameters: int) -> N
 def check_finetuning_fits(name: str, device: str, n_parameters: int, n_trained: int) -> None:
     """Raises BadInput if the weights, and the gradients and AdamW's moments of the trained ones, do not fit."""
     needed = WEIGHT_BYTES * (n_parameters - n_trained) + LEAST_BYTES["adamw"] * n_trained
-    hint = "train fewer of them with --tune head or bitfit, or choose a smaller model"
+    hint = "train fewer parameters with --tune head or bitfit, or choose a smaller model"
     _check_device_has(needed, device, f"fine-tuning {n_trained:,} parameters", name, hint)
 
 
@@ -138,21 +141,21 @@ def _gigabytes(n_bytes: int) -> str:
     return f"{n_bytes / 1e9:,.1f} GB"
 
 
-def possible_pieces(recipe: Recipe) -> list[int]:
-    """The numbers of equal pieces into which a micro-batch can be split without changing what is learned."""
+def possible_oom_splits(recipe: Recipe) -> list[int]:
+    """Returns the numbers of equal parts into which a micro-batch can be split without changing the gradient."""
     moe = getattr(recipe.model, "moe", None)
     balances_each_micro_batch = moe and moe.load_balance_over == "micro_batch" and recipe.batch.accumulate > 1
     if balances_each_micro_batch or recipe.hardware.strategy != "single":  # several processes would have to agree
         return [1]
     sequences = recipe.batch.sequences // recipe.batch.accumulate
-    return [pieces for pieces in range(1, sequences + 1) if sequences % pieces == 0]
+    return [oom_splits for oom_splits in range(1, sequences + 1) if sequences % oom_splits == 0]
 
 
-def pieces_that_fit(recipe: Recipe, hardware: Hardware) -> int:
-    """The fewest pieces with which the run should fit its device, or else as many as there can be."""
-    *fewer, most = possible_pieces(recipe)
+def oom_splits_that_fit(recipe: Recipe, hardware: Hardware) -> int:
+    """Returns the fewest splits per micro-batch that should fit the device, or else the most that are possible."""
+    *fewer, most = possible_oom_splits(recipe)
     available = device_bytes(hardware.device)
-    for pieces in fewer:
-        if memory_bytes(recipe, hardware.precision, pieces, hardware.device) <= available:
-            return pieces
+    for oom_splits in fewer:
+        if memory_bytes(recipe, hardware.precision, oom_splits, hardware.device) <= available:
+            return oom_splits
     return most

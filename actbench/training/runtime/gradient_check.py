@@ -17,12 +17,13 @@ from actbench.nn.build import activation_parameters
 from actbench.nn.custom_block import CustomBlock
 from actbench.training.runtime.distributed import World, local
 
-# By how much of its norm a parameter's two gradients may differ. Rounding alone does far less, but it can also send a
-# token to another expert, or put an input on the other side of a kink.
+# The allowed relative difference between a parameter's compiled and eager gradients. Rounding itself causes far less,
+# but it can also route a token to another expert, or move an input across a kink of the activation.
 TOLERANCE = {"fp32": 0.2, "bf16": 0.5}
-# The share of the whole gradient's norm that may be rounding. A parameter whose terms cancel has nothing else.
+# The fraction of the total gradient norm that may be rounding error. If the terms of a parameter's gradient cancel,
+# only this error remains.
 ROUNDING = {"fp32": 1e-4, "bf16": 1e-2}
-NEGLIGIBLE = 1e-6  # the share below which a parameter may well have no gradient at all
+NEGLIGIBLE = 1e-6  # below this fraction of the total norm, a gradient may really be zero
 
 
 @dataclass(frozen=True)
@@ -30,11 +31,11 @@ class Reference:
     """The uncompiled gradients of a step by parameter name: this process's shards, on the CPU."""
 
     gradients: dict[str, Tensor]
-    is_random: bool  # an activation draws from torch's generator, from which compiled code draws other numbers
+    is_random: bool  # an activation uses torch's generator, which gives other numbers in compiled code
 
     @property
     def has_zeros(self) -> bool:
-        """Whether some parameter has no gradient yet, as is the case before a matrix that starts at zero."""
+        """Whether any parameter's gradient is all zeros, as happens upstream of a zero-initialised projection."""
         return any(gradient.numel() and not gradient.any() for gradient in self.gradients.values())
 
 
@@ -65,14 +66,15 @@ def disagreement(model: nn.Module, reference: Reference, precision: str, world: 
     for (name, parameter), (uncompiled, compiled, difference) in reversed(rows):
         if not math.isfinite(compiled):
             return f"the compiled gradient of {name} is not finite"
-        may_cancel = parameter.ndim < 2 and parameter not in coefficients  # as the terms of a bias before a norm do
+        may_cancel = parameter.ndim < 2 and parameter not in coefficients  # for example, a bias before a norm
         if compiled == 0 and not may_cancel and uncompiled > NEGLIGIBLE * total:
             return f"the compiled gradient of {name} is zero"
         allowed = TOLERANCE[precision] * uncompiled + ROUNDING[precision] * total
         if difference > allowed and not is_random:
             return f"the compiled gradient of {name} is off by {difference:.2g}, at a norm of {uncompiled:.2g}"
 
-    # A few coefficients can have less of the gradient than bf16 may round away. Taken together, they do not cancel.
+    # A single coefficient's gradient can be smaller than the rounding error allowed for bf16. So all coefficients are
+    # also checked together, where their gradients do not cancel.
     is_coefficient = torch.tensor([parameter in coefficients for parameter in model.parameters()])
     uncompiled, _, difference = norms[is_coefficient].norm(dim=0).tolist()
     if difference > TOLERANCE[precision] * uncompiled + ROUNDING["fp32"] * total and not is_random:

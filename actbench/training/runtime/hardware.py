@@ -32,7 +32,7 @@ from actbench.store.schema import HardwareRecord
 # run would not be bit-identical.
 COMPILER: dict[str, Any] = {"deterministic": True}
 COMPILER_THREADS = "TORCHINDUCTOR_COMPILE_THREADS"
-# For a tiny model on a CPU. Together they take a twentieth off the step of femto/bert-findings on a Xeon.
+# Options for a tiny model on a CPU. Together they cut the time per step of femto/bert-findings by 5% on a Xeon.
 TINY_COMPILER: dict[str, Any] = {
     "size_asserts": False,  # checks of the compiler's own tensors, in Python and in every step
     "alignment_asserts": False,
@@ -40,7 +40,8 @@ TINY_COMPILER: dict[str, Any] = {
     "cpp.enable_floating_point_contract_flag": "fast",  # a * b + c in one instruction
     "cpp_wrapper": True,  # one C++ file for a graph, not one for each kernel: compiling takes a quarter less time
 }
-# Logs a traceback if a backward graph of any shape does not compile. The backward pass then raises the same error.
+# This logger prints a traceback if a dynamic-shape backward graph fails to compile. The backward pass then raises the
+# same error.
 BACKWARD_LOG = "torch._functorch._aot_autograd.graph_compile"
 USUAL_CXX = "clang++" if sys.platform == "darwin" else "g++"  # torch calls this, or what CXX names, and no other
 GET_CXX = f"install {USUAL_CXX}, or name another C++ compiler in CXX"
@@ -53,14 +54,14 @@ GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficien
 FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
 TINY_LAYERS, TINY_WIDTH, TINY_VOCABULARY = 2, 64, 1024  # the largest model that is compiled as one graph
-MPS_WIDTH = 256  # d_model from which `auto` takes Apple's GPU: narrower models give each kernel next to nothing to do
+MPS_WIDTH = 256  # d_model from which `auto` picks Apple's GPU; narrower models give each kernel too little work
 
 _keeps_code = False  # see `keep_compiled_code`
 
 
 @dataclass(frozen=True)
 class Hardware:
-    """The choices made for a run, recorded with it."""
+    """The hardware settings chosen for a run. They are recorded in its run.json."""
 
     device: str
     precision: str  # fp32 or bf16: the dtype of matrix products; weights and optimiser are fp32 either way
@@ -71,8 +72,8 @@ class Hardware:
     nodes: int = 1
     deterministic: bool = False  # torch uses deterministic algorithms only
     fused_dropout: bool = False  # attention's fused kernel draws its own dropout masks
-    compile_failed: bool = False  # and so the run is uncompiled from some step on, mostly the first
-    pieces: int = 1  # into which each micro-batch is split to fit into memory
+    compile_failed: bool = False  # if so, the run is uncompiled from some step on, usually the first
+    pieces: int = 1  # the module's `oom_splits` (splits per micro-batch), under its name in run.json
 
     @property
     def processes(self) -> int:
@@ -83,19 +84,19 @@ class Hardware:
         return cast(HardwareRecord, {key: value for key, value in asdict(self).items() if LEFT_OUT.get(key) != value})
 
     def in_precision_of(self, earlier: HardwareRecord | None) -> "Hardware":
-        """These choices with the precision of an earlier training, if that was on the same kind of device."""
+        """Returns these settings with the precision of an earlier run, if that run used the same kind of device."""
         if earlier is None or earlier["device"] != self.device or earlier["precision"] == self.precision:
             return self
-        log.warning(f"going on in {earlier['precision']} as before, although {self.precision} would be faster here")
+        log.warning(f"continuing in {earlier['precision']} as before, although {self.precision} would be faster here")
         return replace(self, precision=earlier["precision"])
 
     def autocast(self) -> torch.autocast:
-        """Matrix products in this precision."""
+        """Returns the autocast context for this precision."""
         return torch.autocast(self.device, torch.bfloat16, enabled=self.precision == "bf16")
 
     @contextmanager
     def algorithms(self) -> Iterator[None]:
-        """Chooses the run's kernels: the fastest matrix products, and deterministic ones only if it asks for that."""
+        """Selects the fastest matmul kernels and, if the run asks for them, deterministic algorithms."""
         with ExitStack() as settings:
             if self.device == "cpu":
                 settings.enter_context(fastest_fp32_matmul())
@@ -144,7 +145,7 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
 
 
 def bf16_is_faster(device: str) -> bool:
-    """CPUs have bf16 matrix products only with AMX or AVX512-BF16; without, they emulate them, slower than fp32."""
+    """Whether the device has native bf16 matmuls. CPUs need AMX or AVX512-BF16; emulation is slower than fp32."""
     if device == "cuda":
         return torch.cuda.is_bf16_supported(including_emulation=False)
     if device == "cpu":
@@ -174,12 +175,14 @@ def compiler_error(error: Exception) -> str:
 
 
 def compile_for_training(model: Bert | Gpt, recipe: Recipe, hardware: Hardware) -> None:
-    """Compiles a model in place: block by block or, if it is a tiny one on one thread of a CPU, as one graph.
+    """Compiles a model in place: block by block, or as one graph if it is tiny and runs on one CPU thread.
 
-    Calling its parts one by one takes a seventh of such a model's step. A deeper one would take long to compile whole.
+    Calling the blocks separately costs a tiny model a seventh of its time per step. A deeper model would take too long
+    to compile as one graph.
     """
     has_few_logits = model.head.decoder.out_features <= TINY_VOCABULARY
-    # In one graph, several threads would add up the embeddings' gradient in no fixed order, and no run would repeat.
+    # In a single graph, several threads would sum the embedding gradient in varying order, so runs would not be
+    # reproducible.
     is_one_thread = hardware.device == "cpu" and hardware.strategy == "single" and hardware.threads == 1
     if is_tiny(recipe) and has_few_logits and is_one_thread:
         reset_compiler(recipe.model.n_layers)
@@ -240,19 +243,19 @@ def warm_up_compiler(model: Finetuned, batch_sizes: Collection[int]) -> None:
     for count in counts:
         tokens = torch.zeros(count, length, dtype=torch.int64, device=device)
         lengths = length - torch.arange(count, device=device) % 2
-        real = torch.arange(length, device=device) < lengths[:, None]
-        model(tokens, tokens, real).float().sum().backward()
+        attention_mask = torch.arange(length, device=device) < lengths[:, None]
+        model(tokens, tokens, attention_mask).float().sum().backward()
     model.zero_grad()
 
 
 def keep_compiled_code(keep: bool = True) -> None:
-    """Sets whether the next model of this process reuses the graphs of the last one, which must be like it."""
+    """Sets whether the next model in this process reuses the last model's compiled graphs. The two must match."""
     global _keeps_code
     _keeps_code = keep
 
 
 def reset_compiler(n_layers: int) -> None:
-    """Keeps earlier models' graphs from counting against the next one's recompile limit, past which it runs eagerly."""
+    """Keeps earlier models' graphs from counting against the recompile limit, beyond which a model runs eagerly."""
     config = torch.compiler.config
     n_graphs = GRAPHS_PER_LAYER * n_layers
     if _keeps_code:

@@ -3,8 +3,8 @@
 Each tracker's log is stored in the run's folder under the tracker's name. On resume, the tracker is not queried: its
 log is rebuilt, under the same name, from the rows up to the checkpoint.
 
-These are not Lightning's loggers, which change the process: its MLFlowLogger sets the global tracking URI, and its
-WandbLogger writes into a run that the user has open. It has none for Trackio.
+Lightning's loggers are not used, because they change global state: MLFlowLogger sets the global tracking URI, and
+WandbLogger writes into any run that the user has open. Lightning also has no logger for Trackio.
 """
 
 import contextlib
@@ -46,7 +46,7 @@ class Logger(Protocol):
 
 
 class TensorBoard(Logger):
-    """`tensorboard --logdir runs` shows it.
+    """Logs to TensorBoard. View the logs with `tensorboard --logdir runs`.
 
     Events are appended here, not by a SummaryWriter, whose thread prints a traceback when the disk is full.
     """
@@ -74,7 +74,7 @@ class TensorBoard(Logger):
 
 
 class Trackio(Logger):
-    """`TRACKIO_DIR=runs/RUN/trackio trackio show` shows it."""
+    """Logs to Trackio. View the logs with `TRACKIO_DIR=runs/RUN/trackio trackio show`."""
 
     libraries = ("trackio",)
 
@@ -86,7 +86,7 @@ class Trackio(Logger):
         os.environ["TRACKIO_DIR"] = place  # read once, when it is imported
         for name in ("SERVER_URL", "SPACE_ID", "BUCKET_ID", "DATASET_ID", "WEBHOOK_URL"):  # these send data elsewhere
             os.environ.pop(f"TRACKIO_{name}", None)
-        with contextlib.redirect_stdout(sys.stderr):  # it says where its dashboard is
+        with contextlib.redirect_stdout(sys.stderr):  # Trackio prints its dashboard's address
             import trackio
 
             self.trackio = trackio
@@ -102,7 +102,7 @@ class Trackio(Logger):
 
 
 class Wandb(Logger):
-    """Offline: `wandb sync runs/RUN/wandb/offline-*` uploads it. With WANDB_MODE=online it logs live."""
+    """Logs to Weights & Biases, offline unless WANDB_MODE=online. Upload with `wandb sync runs/RUN/wandb/offline-*`."""
 
     libraries = ("wandb",)
 
@@ -130,7 +130,7 @@ class Wandb(Logger):
 
 
 class MLflow(Logger):
-    """`mlflow ui --backend-store-uri sqlite:///runs/RUN/mlflow/mlflow.db` shows it."""
+    """Logs to MLflow. View the logs with `mlflow ui --backend-store-uri sqlite:///runs/RUN/mlflow/mlflow.db`."""
 
     libraries = ("mlflow", "sqlalchemy", "alembic")
 
@@ -181,7 +181,7 @@ def enabled_loggers(section: LoggingSection) -> list[str]:
 
 
 def check_installed(names: Iterable[str]) -> None:
-    """Raises BadInput for every logger whose library is not there."""
+    """Raises BadInput, listing every logger whose library is not installed."""
     missing = [name for name in names if not all(map(_is_installed, LOGGERS[name].libraries))]
     if missing:
         raise BadInput(

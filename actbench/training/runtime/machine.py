@@ -1,4 +1,4 @@
-"""What this process may use of the machine: cores, main memory and GPUs. Also sets how it uses threads and memory.
+"""Finds the cores, main memory and GPUs available to this process, and configures its use of threads and memory.
 
 A container or a Slurm job may have less than the machine, by the limits of its control groups ("cgroups"). Neither
 Python nor torch reads those, and `joblib.cpu_count` reads only the outermost group's quota, and no limit of memory.
@@ -31,7 +31,7 @@ def cores() -> int:
 
 
 def threads() -> int:
-    """How many threads all runs of a command have together: torch's number, which OMP_NUM_THREADS sets, or fewer."""
+    """The total threads for all runs of a command: torch's count (set by OMP_NUM_THREADS), capped by any CPU quota."""
     import torch
 
     return min([torch.get_num_threads(), *_cpu_quotas()])
@@ -79,7 +79,7 @@ def _cpu_quotas() -> Iterator[int]:
 
 
 def _control_groups(controller: str) -> Iterator[Path]:
-    """The folders of this process's group and of all that enclose it. A container has only the outermost."""
+    """Yields the folders of this process's cgroup and its ancestors. In a container, only the outermost exists."""
     for line in _text(OWN_GROUP).splitlines():
         _number, controllers, path = line.split(":", 2)
         # Version 1 has a tree for each set of controllers, such as "cpu,cpuacct". Version 2 has one, with no name.
@@ -91,7 +91,7 @@ def _control_groups(controller: str) -> Iterator[Path]:
 
 
 def _numbers(file: Path) -> list[int]:
-    """The numbers in a group's file. Where there is no limit, it has "max" or -1 in the place of one."""
+    """Returns the numbers in a cgroup file, skipping "max" and -1, which mean that there is no limit."""
     return [int(word) for word in _text(file).split() if word.isdecimal()]
 
 
@@ -103,10 +103,10 @@ def _text(file: Path) -> str:
 
 
 def keep_threads_within_quota() -> None:
-    """Gives torch no more threads than a CPU quota lets run, unless the user has set their number.
+    """Limits torch's threads to the CPU quota, unless the user has set their number.
 
-    torch starts one for each of the machine's cores, and the kernel would stop them all for most of each period.
-    Must be called before torch is imported.
+    By default torch starts one thread per core of the machine, and the kernel would throttle them all for most of each
+    period. Must be called before torch is imported.
     """
     if any(_cpu_quotas()):
         os.environ.setdefault("OMP_NUM_THREADS", str(cores()))
@@ -138,10 +138,10 @@ def keep_freed_memory() -> None:
 
 
 def use_huge_pages() -> None:
-    """Asks Linux to move the heap to pages of 2 MB. Call it after a step, when the heap has grown to its size.
+    """Asks Linux to back the heap with 2 MB pages. Call it after a step, when the heap has reached its full size.
 
-    A step touches more pages of 4 kB than the processor keeps addresses of. On a virtual Xeon, this takes about a
-    twentieth off the compiled step of femto/bert-findings. Where Linux cannot do it, nothing happens.
+    A step touches more 4 kB pages than the TLB holds. On a virtual Xeon, huge pages cut the time per compiled step of
+    femto/bert-findings by about 5%. Does nothing where Linux does not support it.
     """
     for line in _text(MAPS).splitlines():
         if line.endswith("[heap]"):
@@ -157,7 +157,7 @@ def return_freed_memory() -> None:
 
 
 def is_out_of_memory(error: BaseException) -> bool:
-    """Whether an allocation has failed. Only CUDA's allocator has an error of its own; the others' words must tell."""
+    """Whether an allocation has failed. Only CUDA's allocator has its own error type; others are matched by message."""
     if isinstance(error, MemoryError) or type(error).__name__ == "OutOfMemoryError":
         return True
     words = "out of memory|can't allocate memory|ALLOC_FAILED"

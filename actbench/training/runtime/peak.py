@@ -16,7 +16,7 @@ SECONDS_PER_SIZE = 0.4  # time spent on each size; the fastest matmul counts
 
 @dataclass(frozen=True)
 class Peak:
-    """FLOP/s of matrix products in the step's precision; `size` n of n x n matrices, None where it was not measured."""
+    """Peak matmul FLOP/s in the step's precision. `size` is the n of the n x n matrices, or None if not measured."""
 
     flops: float
     size: int | None = None
@@ -33,7 +33,7 @@ class Peak:
 
 
 def measured_peak(precision: str, device: str) -> Peak:
-    """The fastest product of two square matrices, over sizes and repetitions, with torch's current threads."""
+    """Measures the highest FLOP/s of square matmuls, over sizes and repetitions, with torch's current threads."""
     best = Peak(0.0)
     size = MIN_SIZE
     while size <= MAX_SIZE:

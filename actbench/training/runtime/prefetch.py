@@ -1,4 +1,4 @@
-"""Builds batches ahead of their step: in a thread, so that a GPU does not wait for them, or in blocks on one core."""
+"""Prefetches batches: in a thread, so that a GPU does not wait for them, or several steps at a time on one core."""
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -32,7 +32,7 @@ class Prefetcher:
 
 
 class BlockPrefetcher:
-    """Returns `build(step)`. It builds several steps in a row, while the code for that is in the core's cache."""
+    """Returns `build(step)`. It builds several steps' batches at once, while that code is in the CPU cache."""
 
     def __init__(self, build: Callable[[int], list[Batch]]):
         self._build = build
@@ -50,6 +50,6 @@ class BlockPrefetcher:
 
 
 def prefetcher_for(hardware: Hardware, build: Callable[[int], list[Batch]]) -> Prefetcher | BlockPrefetcher:
-    """A run on one core has none to spare, so a thread would only fight the step for Python's lock."""
+    """Returns a threaded prefetcher, except on a single core, where a thread would only compete for the GIL."""
     has_one_core = hardware.device == "cpu" and hardware.threads == 1
     return BlockPrefetcher(build) if has_one_core else Prefetcher(build)

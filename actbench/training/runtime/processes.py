@@ -33,15 +33,16 @@ if TYPE_CHECKING:
 
 SPAWN = multiprocessing.get_context("spawn")
 POLL_S = 0.2
-Report = tuple[int, str]  # of a rank that failed: the exit code of an ActbenchError, else 0, and its message
+Report = tuple[int, str]  # from a failed rank: the ActbenchError's exit code (0 for other errors), and the message
 
 
 @contextmanager
 def starting_children() -> Iterator[None]:
-    """Protects the start-up of the processes that the block starts. Each must call `set_up_child`.
+    """Protects the start-up of the processes that are started within the block. Each must call `set_up_child`.
 
-    Until then they have the stop signals blocked, or Ctrl-C would print a traceback for each. And they import nothing
-    from the working folder before they have this process's `sys.path`: a user's random.py may lie there.
+    Until that call, a child has the stop signals blocked, because Ctrl-C would otherwise print a traceback for each
+    child. A child also imports nothing from the working directory until it has this process's `sys.path`, because a
+    user's file such as random.py could shadow a standard module.
     """
     safe_path = os.environ.get("PYTHONSAFEPATH", "")
     try:
@@ -68,7 +69,7 @@ def set_up_child(variables: Mapping[str, str]) -> None:
 def run_module(name: str, variables: Mapping[str, str], *arguments: object) -> None:
     """The target of a new process. Imports a module with these environment variables set, and calls its `main`."""
     set_up_child(variables)
-    gc.disable()  # collecting takes a third of the time of importing torch and Lightning
+    gc.disable()  # garbage collection takes a third of the import time of torch and Lightning
     module = import_module(name)
     gc.freeze()
     gc.enable()

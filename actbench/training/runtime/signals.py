@@ -13,7 +13,7 @@ from actbench.errors import Interrupted
 
 # Ctrl-C, cluster preemption, a closed terminal, and Slurm's optional advance warning.
 STOPPING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1)
-SAME_S = 0.3  # nobody presses Ctrl-C twice so quickly
+SAME_S = 0.3  # a second Ctrl-C within this many seconds is a duplicate, not a key press
 
 
 class Stop:
@@ -87,9 +87,9 @@ def interruptible(message: str) -> Iterator[None]:
 
 
 def leave_signals_to_parent() -> None:
-    """Leaves Ctrl-C, which reaches the whole group, to the parent process, which passes it on as SIGTERM.
+    """Ignores Ctrl-C, which reaches the whole process group. The parent handles it and forwards it as SIGTERM.
 
-    When the parent ends, this process gets SIGTERM, too: it saves its state and stops.
+    This process also gets SIGTERM when the parent exits, so that it saves its state and stops.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)  # they were blocked while it started

@@ -1,6 +1,6 @@
-"""A recipe under Lightning's own Trainer: `PretrainingModule` (pretraining.py) and `PretrainingData` (data.py).
+"""Trains a recipe with Lightning's Trainer: `PretrainingModule` (pretraining.py) and `PretrainingData` (data.py).
 
-The rules of a step are those of the commands, in ../module.py, and module.py has the Trainer's hooks for them.
-checks.py has what a Trainer cannot follow, and watch.py notices where a fit leaves the recipe. record.py has what a
-checkpoint holds, and importing.py makes a run of one.
+The training step is the one that the commands use, defined in ../module.py. Here, module.py calls it from the Trainer's
+hooks. checks.py rejects settings that a Trainer cannot follow, and watch.py detects deviations from the recipe during a
+fit. record.py defines what actbench adds to a checkpoint, and importing.py converts a checkpoint into a run.
 """

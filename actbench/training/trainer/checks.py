@@ -1,4 +1,4 @@
-"""What Lightning's Trainer cannot follow of a recipe. Each refusal names the recipe's key or the Trainer's argument."""
+"""Checks that Lightning's Trainer can follow a recipe. Each error names the recipe key or the Trainer argument."""
 
 import io
 import math
@@ -20,11 +20,11 @@ from actbench.messages import log
 from actbench.training.optimization.any_model import activations_of, is_users_model, layer_matrices, settings_by_slot
 from actbench.training.runtime.loggers import enabled_loggers
 
-PRECISIONS = {"fp32": "32-true", "bf16": "bf16-mixed"}  # a recipe's, and Lightning's names for them
+PRECISIONS = {"fp32": "32-true", "bf16": "bf16-mixed"}  # from a recipe's names to Lightning's
 DEFAULT_MAX_EPOCHS = 1000  # what Lightning sets where it is given no limit
 
-# Callbacks that cannot do their work, and what to do instead.
-SET_THE_RATE = {
+# Callbacks that cannot work with a recipe, each with a hint on what to do instead.
+SET_LEARNING_RATE = {
     callbacks.LearningRateFinder: "instead of Tuner.lr_find, train with several values of optimizer.lr",
     callbacks.StochasticWeightAveraging: "use WeightAveraging or EMAWeightAveraging",
 }
@@ -37,20 +37,20 @@ NEED_OWN_LOADER = {
 
 
 def check_is_recipe(recipe: object) -> None:
-    """Raises BadInput for a recipe's name or file in the place of the recipe."""
+    """Raises BadInput if the argument is not a Recipe, for example if it is a recipe's name or path."""
     if not isinstance(recipe, Recipe):
         _refuse("recipe", f"expected a Recipe, not {recipe!r}", "read it with actbench.config.load_recipe")
 
 
 def check_trainer(trainer: Trainer, recipe: Recipe) -> None:
-    """Raises BadInput if no step of this Trainer could be a step of the recipe."""
+    """Raises BadInput if the Trainer's precision, strategy, callbacks or `min_steps` conflict with the recipe."""
     steps = budget_in_steps(recipe)
     if trainer.precision == "16-mixed":  # the gradients would be clipped while they are still scaled
         _refuse("Trainer(precision)", "16-mixed is not supported", "use bf16-mixed")
     if not isinstance(trainer.strategy, SingleDeviceStrategy | DDPStrategy):
         hint = "use ddp; actbench pretrain shards a model with hardware.strategy: fsdp"
         _refuse("Trainer(strategy)", f"{type(trainer.strategy).__name__} is not supported", hint)
-    _refuse_callbacks(trainer, SET_THE_RATE, "sets the learning rate, which the recipe's schedule does in every step")
+    _refuse_callbacks(trainer, SET_LEARNING_RATE, "sets the learning rate, which the recipe's schedule would overwrite")
     if (trainer.min_steps or 0) > steps:
         _refuse("Trainer(min_steps)", f"the recipe's budget has only {steps} steps", "raise budget.steps")
     if trainer.max_steps > steps:
@@ -58,7 +58,7 @@ def check_trainer(trainer: Trainer, recipe: Recipe) -> None:
 
 
 def check_recipes_batches(trainer: Trainer) -> None:
-    """Raises BadInput for what needs other batches than a recipe's, which have one size and are never repeated."""
+    """Raises BadInput for Trainer features that resize or repeat batches, which a recipe's batches do not allow."""
     _refuse_callbacks(trainer, NEED_OWN_LOADER, "the recipe's batches have one size, and one epoch is its whole budget")
     if trainer.overfit_batches:
         _refuse("Trainer(overfit_batches)", "the recipe's batches are not repeated", "give a DataLoader of your own")
@@ -72,12 +72,15 @@ def check_unused(trainer: Trainer) -> None:
 
 
 def check_epochs(trainer: Trainer, recipe: Recipe) -> None:
-    """Names the arguments that wait for an epoch which comes after the end of the budget."""
+    """Checks for arguments that refer to an epoch after the end of the budget.
+
+    Warns about `max_epochs`, and raises BadInput for the others.
+    """
     if math.isinf(trainer.num_training_batches) and not isinstance(trainer.train_dataloader, TrainingStream):
         return  # the length of an epoch is not known
     steps = budget_in_steps(recipe)
-    in_an_epoch = math.ceil(min(steps, trainer.num_training_batches / trainer.accumulate_grad_batches))
-    last = trainer.current_epoch + max(1, math.ceil((steps - trainer.global_step) / in_an_epoch))
+    steps_per_epoch = math.ceil(min(steps, trainer.num_training_batches / trainer.accumulate_grad_batches))
+    last = trainer.current_epoch + max(1, math.ceil((steps - trainer.global_step) / steps_per_epoch))
     ending = f"training ends with the recipe's budget of {steps} steps, in epoch {last}"
     hint = "budget.steps sets the length of training, and limit_train_batches that of an epoch"
     if (trainer.min_epochs or 0) > last:
@@ -92,7 +95,7 @@ def check_epochs(trainer: Trainer, recipe: Recipe) -> None:
 
 
 def check_groups(trainer: Trainer) -> None:
-    """Raises BadInput for a rate that is not the recipe's to set."""
+    """Raises BadInput if a scheduler or an extra parameter group has a learning rate that the recipe does not set."""
     if trainer.lr_scheduler_configs:
         _refuse("configure_optimizers", "the recipe's schedule would overrule a scheduler", "set schedule.kind")
     if any("peak_lr" not in group for group in trainer.optimizers[0].param_groups):
@@ -101,12 +104,12 @@ def check_groups(trainer: Trainer) -> None:
 
 
 def check_users_model(model: nn.Module, section: OptimizerSection) -> None:
-    """Raises BadInput for the keys of `optimizer` that cannot reach what they are meant for in a user's model."""
+    """Raises BadInput if a key of `optimizer` cannot be applied to the intended parameters of a user's model."""
     if not is_users_model(model):
         return
     if section.kind == "muon" and not any(matrix.requires_grad for matrix in layer_matrices(model)):
         hint = "keep the blocks in an nn.ModuleList, or use adamw"
-        _refuse("optimizer.kind", "muon finds no layers with matrices that learn", hint)
+        _refuse("optimizer.kind", "muon finds no layers with trainable weight matrices", hint)
     settings = settings_by_slot(model, section).values()
     has_settings = section.activation != ActivationOptimizer() or section.activation_overrides
     if not has_settings or any(setting != ActivationOptimizer() for setting in settings):
@@ -118,7 +121,10 @@ def check_users_model(model: nn.Module, section: OptimizerSection) -> None:
 
 
 def _foreign_coefficient(model: nn.Module) -> str | None:
-    """The name of a parameter of the model's own activation: an innermost module that has no matrix and is no norm."""
+    """Returns the name of a parameter of an activation that is not from actbench, or None.
+
+    Any leaf module that has no weight matrix and is not a norm counts as an activation.
+    """
     ours = {module for activation in activations_of(model).values() for module in activation.modules()}
     for path, module in model.named_modules():
         is_norm = "norm" in type(module).__name__.lower()
@@ -130,7 +136,7 @@ def _foreign_coefficient(model: nn.Module) -> str | None:
 
 
 def budget_in_steps(recipe: Recipe) -> int:
-    """Raises BadInput for a budget that is a time."""
+    """Returns the recipe's number of steps. Raises BadInput if the budget is given in minutes."""
     if recipe.total_steps is None:
         _refuse("budget.minutes", "under a Trainer, the schedule counts steps", "give budget.steps or budget.tokens")
     return recipe.total_steps
@@ -144,7 +150,7 @@ def check_loader(loader: Any, recipe: Recipe) -> None:
 
 
 def share_of_batch(stream: TrainingStream, trainer: Trainer) -> None:
-    """Restricts the stream to this process's rows of each batch. Raises BadInput unless all get equally many."""
+    """Restricts the stream to this process's rows of each batch. Raises BadInput if they do not divide evenly."""
     if stream.batch_size % trainer.world_size:
         message = f"{trainer.world_size} processes cannot share a micro-batch of {stream.batch_size} sequences"
         _refuse("batch.sequences", message, f"make it a multiple of {trainer.world_size} times batch.accumulate")
@@ -178,7 +184,7 @@ def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) ->
     """Raises BadInput if the Trainer has resumed within a step, whose earlier gradients no checkpoint holds."""
     accumulate = recipe.batch.accumulate
     if n_accumulated >= accumulate:
-        _refuse("optimizer_step", "leaves out the end of the recipe's step", "call super().optimizer_step")
+        _refuse("optimizer_step", "skips the end of the recipe's step", "call super().optimizer_step")
     if batch_index % accumulate != n_accumulated:
         message = f"this checkpoint was saved within a step of {accumulate} micro-batches (batch.accumulate)"
         hint = f"save with ModelCheckpoint(every_n_train_steps), or make val_check_interval a multiple of {accumulate}"
@@ -186,10 +192,10 @@ def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) ->
 
 
 def check_whole_step(recipe: Recipe, n_accumulated: int) -> None:
-    """Raises BadInput if the Trainer ends a step after another number of micro-batches than the recipe's."""
+    """Raises BadInput if the Trainer ends a step after more or fewer micro-batches than `batch.accumulate`."""
     accumulate = recipe.batch.accumulate
     if n_accumulated == 0:
-        _refuse("training_step", "leaves out the recipe's step", "call super().training_step, or set compute_loss")
+        _refuse("training_step", "skips the recipe's step", "call super().training_step, or set compute_loss")
     if n_accumulated != accumulate:
         message = f"is {accumulate}, but the Trainer ends a step after {n_accumulated} of its micro-batches"
         hint = f"make limit_train_batches a multiple of {accumulate}, and let no callback change the accumulation"
@@ -197,7 +203,7 @@ def check_whole_step(recipe: Recipe, n_accumulated: int) -> None:
 
 
 def check_same_data(of_data: Recipe, of_module: Recipe) -> None:
-    """Raises BadInput if a data module's recipe has other batches than a module's. Their models may differ."""
+    """Raises BadInput if the two recipes give different batches. Their models may differ."""
     for key in ("seed", "corpus", "tokenizer", "batch", "budget", "validation"):
         if getattr(of_data, key) != getattr(of_module, key):
             hint = "give both the same recipe, also as load_from_checkpoint(path, recipe=recipe)"
@@ -215,7 +221,7 @@ def check_frozen_coefficients(trainer: Trainer, model: nn.Module, section: Optim
 
 
 def warn_of_unused_keys(trainer: Trainer, model: nn.Module, recipe: Recipe) -> None:
-    """Names the keys that ask for other hardware than the Trainer has, or for loggers. Its arguments decide these."""
+    """Warns about the recipe's hardware and logging keys that have no effect, because the Trainer's arguments apply."""
     hardware = recipe.hardware
     is_unused = {
         "hardware.device": hardware.device not in ("auto", trainer.strategy.root_device.type),
@@ -231,11 +237,11 @@ def warn_of_unused_keys(trainer: Trainer, model: nn.Module, recipe: Recipe) -> N
     if recipe.logging.ranks:
         keys.append("logging.ranks")
     if keys:
-        warn(trainer, f"the Trainer goes by its own arguments, and does not follow {', '.join(keys)}")
+        warn(trainer, f"the Trainer uses its own arguments, and does not follow {', '.join(keys)}")
 
 
 def check_global_seed(recipe: Recipe) -> None:
-    """Raises BadInput after `seed_everything` with another seed than the recipe's, which alone decides a training."""
+    """Raises BadInput if `seed_everything` was called with a seed other than the recipe's, the only one that counts."""
     seed = os.environ.get("PL_GLOBAL_SEED", str(recipe.seed))  # where Lightning leaves it
     if seed != str(recipe.seed):
         message = f"the training follows the recipe's seed, which is {recipe.seed}"
@@ -250,7 +256,7 @@ def check_loss_is_not_hidden(module: nn.Module) -> None:
 
 
 def warn_of_unsafe_arguments(trainer: Trainer, arguments: Mapping[str, Any]) -> None:
-    """Names the saved hyperparameters that would keep a checkpoint from being read as plain data."""
+    """Warns about saved hyperparameters that would keep a checkpoint from loading with `weights_only=True`."""
     if names := [name for name, value in arguments.items() if not _is_plain(value)]:
         problem = f"`runs import` will refuse its checkpoints: the hyperparameters {names} are more than plain data"
         warn(trainer, f"{problem} (use save_hyperparameters(ignore={names}))")

@@ -1,4 +1,4 @@
-"""A recipe's text as a LightningDataModule: the batches of `actbench pretrain`, in the same order."""
+"""A recipe's corpus as a LightningDataModule. It gives the batches of `actbench pretrain`, in the same order."""
 
 import warnings
 from collections.abc import Iterator
@@ -16,10 +16,10 @@ from actbench.training.trainer.checks import budget_in_steps, check_is_recipe, c
 
 
 class TrainingBatches:
-    """A stream's micro-batches from `first` up to `length`. An epoch goes on where the last one has ended."""
+    """A stream's micro-batches from index `first` up to `length`. Each epoch continues where the last one ended."""
 
     def __init__(self, stream: TrainingStream, first: int, length: int):
-        self.batch = stream.batch  # by its number
+        self.batch = stream.batch  # returns a micro-batch by its index
         self.length = length
         self.next = first
 
@@ -35,11 +35,17 @@ class TrainingBatches:
         return {"next": self.next}
 
     def load_state_dict(self, state: dict[str, int]) -> None:
-        """Tells Lightning that it resumes. `first` decides where: a batch that was read may not have been trained."""
+        """Does nothing, but marks the loader as resumable for Lightning.
+
+        `first` sets the position instead, because a batch that was fetched may not have been trained on.
+        """
 
 
 class ValidationBatches:
-    """Batches that every process scores whole. A DataLoader would be shared out, and repeat some to fill it up."""
+    """Validation batches that every process scores in full.
+
+    Lightning would distribute a DataLoader over the processes, and repeat some sequences to even out the shares.
+    """
 
     def __init__(self, batches: Iterator[Batch]):
         self.batches = list(batches)
@@ -66,17 +72,17 @@ class PretrainingData(pl.LightningDataModule):
         self.steps = budget_in_steps(recipe)
 
     def prepare_data(self) -> None:
-        """Tokenises the text into the cache. Lightning calls this in one process of each machine."""
+        """Tokenises the corpus into the cache. Lightning calls this in one process per machine."""
         plan_for_trainer(self.recipe)
 
     def setup(self, stage: str) -> None:
-        """Opens the tokens. Has the Trainer validate as often as the recipe says, unless it has its own interval."""
-        with muted():  # `prepare_data` has said it all
+        """Opens the tokenised corpus. Sets the Trainer's validation interval from the recipe, unless it has its own."""
+        with muted():  # `prepare_data` has already logged the same messages
             self.planned = plan_for_trainer(self.recipe)
         trainer = self.trainer
         if trainer is None:
             return
-        # TrainingModule has that hook for a bare stream alone, and it leaves these batches as they are.
+        # TrainingModule overrides that hook only for a bare TrainingStream. It leaves these batches unchanged.
         warnings.filterwarnings("ignore", "You have overridden `on_before_batch_transfer` in `LightningModule`")
         share_of_batch(self.planned.stream, trainer)
         if stage != "fit":
@@ -84,7 +90,7 @@ class PretrainingData(pl.LightningDataModule):
         check_recipes_batches(trainer)
         interval = getattr(trainer, "val_check_interval", None)  # the Trainer has none if it was given a time
         has_own_interval = not is_whole_epoch(interval) or trainer.check_val_every_n_epoch not in (1, None)
-        # With an interval, ModelCheckpoint saves after validations alone. So there is none without them.
+        # With an interval, ModelCheckpoint saves only after a validation. So no interval is set if validation is off.
         if trainer.enable_validation and not has_own_interval and is_whole_epoch(trainer.limit_train_batches):
             trainer.val_check_interval = self.recipe.validation.every_steps * self.recipe.batch.accumulate
             trainer.check_val_every_n_epoch = None  # so that it counts from the start of training
@@ -98,14 +104,14 @@ class PretrainingData(pl.LightningDataModule):
         return TrainingBatches(self.planned.stream, first, length)
 
     def val_dataloader(self) -> list[ValidationBatches]:
-        """The held-out text, and then each of `validation.sets`."""
+        """Returns a loader for the held-out split, followed by one for each of `validation.sets`."""
         processes = self.trainer.world_size if self.trainer else 1
-        at_once = self.planned.stream.batch_size // processes  # as in training
+        per_process = self.planned.stream.batch_size // processes  # as in training
         texts = [self.planned.validation, *self.planned.sets.values()]
-        return [ValidationBatches(fixed_batches(text, at_once, self.recipe.validation.sequences)) for text in texts]
+        return [ValidationBatches(fixed_batches(text, per_process, self.recipe.validation.sequences)) for text in texts]
 
     def __getstate__(self) -> dict[str, Any]:
-        """A process that the Trainer spawns opens the tokens itself, and is not sent a copy of them."""
+        """Leaves the plan out, so that a spawned process opens the tokens itself instead of receiving a copy."""
         return {name: value for name, value in vars(self).items() if name != "planned"}
 
 

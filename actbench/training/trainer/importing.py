@@ -1,4 +1,4 @@
-"""Makes a finished run of a PretrainingModule's checkpoint, for `actbench runs import`."""
+"""Converts a PretrainingModule's checkpoint into a finished run, for `actbench runs import`."""
 
 import json
 import math
@@ -43,7 +43,7 @@ from actbench.training.trainer.record import (
     NO_TOKENIZER,
     Record,
     check_names_no_code,
-    note_departure,
+    note_deviation,
     read_record,
     uncompiled_name,
 )
@@ -63,7 +63,7 @@ class Saved:
 
     @property
     def validation(self) -> ValidationRow | None:
-        """The validation of these very weights, if there was one."""
+        """The validation row of the checkpoint's own step, or None if that step was not validated."""
         for row in reversed(self.record.get("rows", [])):
             if row["kind"] == "validation" and row["step"] == self.step:
                 return row
@@ -71,7 +71,7 @@ class Saved:
 
 
 def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
-    """Imports the checkpoint, unless that is done already. Raises BadInput, and writes no run then."""
+    """Imports the checkpoint, unless it was imported before. On an error, raises BadInput and writes no run."""
     saved = _read(file, trust_code)
     recipe = saved.recipe
     code = code_hashes(recipe)
@@ -81,7 +81,7 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
         hint = "choose the activation in the recipe, as model.activation"
         raise BadInput(Problem("its model has other modules than its recipe's", str(file), hint=hint))
     if saved.step != recipe.total_steps:
-        note_departure(saved.record, f"it has {saved.step} of the recipe's {recipe.total_steps} steps")
+        note_deviation(saved.record, f"it has {saved.step} of the recipe's {recipe.total_steps} steps")
         recipe = recipe.model_copy(update={"name": f"{recipe.name[:40]}-step{saved.step}"})
     run = Run(runs / run_name(recipe, {"kind": "trainer", "data": sha256(file)}, code))
     if run.manifest is not None:
@@ -93,7 +93,7 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
         model.load_state_dict(saved.weights)
     except RuntimeError as error:
         raise BadInput(Problem(f"the weights are not those of its recipe's model: {error}", str(file))) from None
-    planned = _open_text(saved, file)
+    planned = _open_corpus(saved, file)
     if planned and code and isinstance(model, Gpt):  # its fit may never have validated
         tokens = next(planned.validation_batches())["tokens"][0]
         if sees_later_tokens(model, tokens, saved.vocab_size):
@@ -112,8 +112,8 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
                 save_model(model, str(temporary))
             write_activations(run.folder, model, as_recorded(recipe).model, initial, inputs)
             writer.commit(summary)
-    if departures := saved.record.get("departures"):
-        log.warning(f"{run.id} is not paired with other runs of its recipe: {'; '.join(departures)}")
+    if recipe_deviations := saved.record.get("departures"):
+        log.warning(f"{run.id} is not paired with other runs of its recipe: {'; '.join(recipe_deviations)}")
     return {"imported": [run.id], "already_here": {}, "left_out": {}, "studies": {}, "with_code": []}
 
 
@@ -131,7 +131,7 @@ def _read(file: Path, trust_code: bool) -> Saved:
         vocab_size = int(arguments["vocab_size"])
         if not isinstance(arguments.get("recipe"), dict):  # a subclass takes it in another form, or by another name
             arguments = json.loads(checkpoint[KEY])
-        written = json.loads(json.dumps(arguments["recipe"]))  # a name in bytes would pass for text later, unchecked
+        written = json.loads(json.dumps(arguments["recipe"]))  # a name given as bytes would evade the check below
         if not trust_code:
             check_names_no_code(written, where, "--trust-code")
         step = int(checkpoint["global_step"])
@@ -141,19 +141,19 @@ def _read(file: Path, trust_code: bool) -> Saved:
         raise BadInput(Problem("is not a Trainer's checkpoint of a PretrainingModule", where, hint=hint)) from None
     if step < 1:
         raise BadInput(Problem("its Trainer has taken no step", where, hint="save it with ModelCheckpoint"))
-    # Unlike in a run's record, the recipe's name is checked too, because it becomes that of a folder.
+    # Unlike when a stored run is read, the recipe's name is validated too, because it becomes a folder name.
     recipe = read_recorded_settings(written, Recipe, where)
     return Saved(recipe, vocab_size, step, weights, read_record(checkpoint, where))
 
 
 def _weights_of_model(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
-    """Leaves out what a subclass keeps beside its `model`, such as a metric's sums."""
+    """Returns the weights of `model`, without any other state of a subclass, such as a metric's running sums."""
     names = [name for name in state if name.startswith("model.")]
     return {uncompiled_name(name).removeprefix("model."): state[name] for name in names}
 
 
-def _open_text(saved: Saved, file: Path) -> Plan | None:
-    """The plan with the text that the model was trained on. None if that is not here, and the run can do without."""
+def _open_corpus(saved: Saved, file: Path) -> Plan | None:
+    """Returns a plan with the model's training corpus, or None if that is unavailable and the step was validated."""
     record = saved.record
     recipe = saved.recipe.model_copy(update={"start": None})  # the weights no longer need their parent
     if recipe.tokenizer.file and "tokenizer" in record:
@@ -161,11 +161,11 @@ def _open_text(saved: Saved, file: Path) -> Plan | None:
         recipe = recipe.model_copy(update={"tokenizer": recipe.tokenizer.model_copy(update={"file": str(kept)})})
     try:
         if needs_download(recipe):
-            raise BadInput("its text is not in the cache")
+            raise BadInput("its corpus is not in the cache")
         planned = plan_for_trainer(recipe)
         data = record.setdefault("data", data_record(planned.tokens.hash, planned.tokens.facts))
         if data["hash"] != planned.tokens.hash or planned.vocab_size > saved.vocab_size:
-            raise BadInput("its text has changed since training")
+            raise BadInput("its corpus has changed since training")
     except BadInput as error:
         if saved.validation is None:
             message = f"step {saved.step} was not validated, and cannot be here: {first_line(error)}"
@@ -179,7 +179,7 @@ def _open_text(saved: Saved, file: Path) -> Plan | None:
 
 
 def _validate(saved: Saved, model: Bert | Gpt, planned: Plan) -> None:
-    """Adds the loss on the held-out text to the record, and the costs if it has none."""
+    """Adds the validation loss to the record, and estimates of time and memory if the record has none."""
     record = saved.record
     batches = list(planned.validation_batches())
     began = time.perf_counter()
@@ -194,7 +194,7 @@ def _validate(saved: Saved, model: Bert | Gpt, planned: Plan) -> None:
         record["timed_steps"] = saved.step
         record["peak_memory_bytes"] = peak_memory_bytes("cpu")
         record["hardware"] = planned.hardware.facts()
-        note_departure(record, "its hardware, time and memory were not recorded, and are estimates from this machine")
+        note_deviation(record, "its hardware, time and memory were not recorded, and are estimates from this machine")
     record.setdefault("rows", []).append(
         {"step": saved.step, "kind": "validation", "tokens": tokens, "seconds": record["seconds"], "loss": loss}
     )
@@ -223,16 +223,16 @@ def _describe(writer: RunWriter, recipe: Recipe, saved: Saved) -> None:
     record = saved.record
     data = record["data"].copy()
     data["vocabulary_size"] = saved.vocab_size
-    if departures := record.get("departures"):
-        # Runs are paired by this hash, and so is all that is made from them.
+    if recipe_deviations := record.get("departures"):
+        # Runs are paired by this hash, and so are all runs derived from them.
         data["tokens_hash"] = data["hash"]
-        data["departures"] = departures
-        data["hash"] = identity_hash({"tokens": data["hash"], "departures": departures})
+        data["departures"] = recipe_deviations
+        data["hash"] = identity_hash({"tokens": data["hash"], "departures": recipe_deviations})
     facts: RunFacts = {"data": data, "model": model_size(recipe, saved.vocab_size), "hardware": record["hardware"]}
     if recipe.start:
         facts["swapped"] = record.get("swapped", recipe.optimizer.activation.whiten)
     write_description(writer, recipe, record["tokenizer"], facts)
-    if "environment" in record:  # the machine that has trained it, and not this one
+    if "environment" in record:  # describe the machine that trained the model, not this one
         write_json(writer.folder / "run.json", {**Run(writer.folder).info, "environment": record["environment"]})
     write_text(writer.folder / "recipe.yaml", dump(recipe))
     write_text(writer.metrics_path, "".join(f"{json.dumps(row)}\n" for row in record["rows"]))

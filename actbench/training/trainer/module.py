@@ -1,4 +1,4 @@
-"""The hooks through which Lightning's Trainer follows the rules of a step, resumes exactly, and saves its record."""
+"""The hooks with which Lightning's Trainer runs actbench's training step, resumes exactly, and saves the record."""
 
 import json
 import sys
@@ -27,13 +27,13 @@ from actbench.training.runtime.distributed import World
 from actbench.training.trainer import checks, record
 from actbench.training.trainer.data import PretrainingData, TrainingBatches
 
-GROUP_SETTINGS = ("peak_lr", "weight_decay", "betas", "eps")  # after a resume, these are the recipe's
+GROUP_SETTINGS = ("peak_lr", "weight_decay", "betas", "eps")  # after a resume, these come from the recipe
 
 
 class TrainingModule(RecipeModule):
-    """Trains any model by a recipe's optimiser, schedule, clipping and accumulation. `loss` defaults to its own.
+    """Trains any model with a recipe's optimiser, schedule, gradient clipping and gradient accumulation.
 
-    It is a `RecipeModule` with the hooks of Lightning's Trainer.
+    This is a `RecipeModule` with the hooks for Lightning's Trainer. By default, the loss is `model(**batch)`.
     """
 
     def __init__(
@@ -44,24 +44,24 @@ class TrainingModule(RecipeModule):
         world: World = World(),  # noqa: B008  # it is frozen
     ):
         super().__init__(model, recipe, loss, world)
-        self._earlier_batches = 0  # that the Trainer's index leaves out: it starts anew in each epoch
+        self._earlier_batches = 0  # offset for the Trainer's batch index, which restarts in each epoch
         self._record: record.Record = {}
-        self._stage: str | None = None  # what a Trainer is doing with it, as "fit"
+        self._stage: str | None = None  # the Trainer's current stage, such as "fit"
         self._has_begun = False  # the last fit has passed its checks, and has restored all of its checkpoint
         self._group_settings: list[dict[str, Any]] = []
-        self._idle: list[nn.Parameter] = []  # frozen only for a fit, or a part of one
+        self._temporarily_frozen: list[nn.Parameter] = []  # frozen only for a fit, or a part of one
 
     def configure_optimizers(self) -> torch.optim.AdamW:
-        """AdamW, or Muon beside it, with the recipe's groups of parameters."""
+        """Returns AdamW, or Muon combined with AdamW, with the recipe's parameter groups."""
         if self._record.get("plain_adamw") and self.trainer.ckpt_path:
             return plain_adamw(self.model, self.recipe.optimizer)
-        learning = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
+        trainable = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
         optimizer = super().configure_optimizers()
-        self._idle += [parameter for parameter in learning if not parameter.requires_grad]
+        self._temporarily_frozen += [parameter for parameter in trainable if not parameter.requires_grad]
         return optimizer
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
-        """The loss of a micro-batch, with the routers' losses."""
+        """Returns a micro-batch's loss plus any router losses."""
         with self._fastest_matmul():
             return super().training_step(batch, self._earlier_batches + batch_index)
 
@@ -72,7 +72,10 @@ class TrainingModule(RecipeModule):
     # The hooks of Lightning's Trainer, in the order in which it calls them.
 
     def setup(self, stage: str) -> None:
-        """Gives the Trainer the recipe's accumulation, unless it has its own. Refuses what it cannot follow."""
+        """Sets the Trainer's gradient accumulation from the recipe, unless the Trainer has its own.
+
+        Raises BadInput for settings that the Trainer cannot follow.
+        """
         trainer = self.trainer
         self.world = World(trainer.global_rank, trainer.world_size)
         self.muon_dtype = muon_dtype(trainer.strategy.root_device.type, self._precision)
@@ -82,7 +85,7 @@ class TrainingModule(RecipeModule):
         for parts in ("_dropouts", "_routers", "_clipped_together"):  # the model may have changed since an earlier fit
             self.__dict__.pop(parts, None)
         if stage == "fit":
-            if not self.training:  # an exception in a validation leaves it so, and it would train without dropout
+            if not self.training:  # an exception in validation leaves eval mode on, which would disable dropout
                 self.train()
             if trainer.accumulate_grad_batches == 1:
                 trainer.accumulate_grad_batches = self.recipe.batch.accumulate
@@ -95,7 +98,7 @@ class TrainingModule(RecipeModule):
             checks.warn_of_unused_keys(trainer, self.model, self.recipe)
 
     def on_load_checkpoint(self, checkpoint: dict[str, Any]) -> None:
-        """Names the keys in which the recipe differs from the checkpoint's. Raises BadInput if they cannot change."""
+        """Warns about recipe keys that differ from the checkpoint's. Raises BadInput for keys that must not change."""
         self._record = record.read_record(checkpoint, "ckpt_path")
         if self._stage is None:  # `load_from_checkpoint`
             return
@@ -106,12 +109,12 @@ class TrainingModule(RecipeModule):
             changed = record.changed_keys(saved, self.recipe, record.OF_STATE if resumes else record.OF_WEIGHTS)
         elif resumes and is_users_model(self.model):
             self._record["plain_adamw"] = True
-        self._hold_to_tokenizer()  # before weights of another vocabulary fail to load
+        self._check_tokenizer()  # before weights of another vocabulary fail to load
         if changed and resumes:
             self._note_change(", ".join(changed), checkpoint["global_step"])
 
     def on_fit_start(self) -> None:
-        """Notes the recipe's groups, which a checkpoint's are about to replace. Refuses a used Trainer."""
+        """Saves the recipe's optimiser settings before a checkpoint overwrites them. Rejects a used Trainer."""
         trainer = self.trainer
         checks.check_unused(trainer)
         checks.check_groups(trainer)
@@ -121,15 +124,15 @@ class TrainingModule(RecipeModule):
             self._record.pop("plain_adamw", None)
         if self._record.get("plain_adamw"):
             keys = "optimizer.kind and optimizer.activation"
-            checks.warn(trainer, f"this training began with plain AdamW, and goes on with it, whatever {keys} say")
+            checks.warn(trainer, f"this training began with plain AdamW and continues with it, ignoring {keys}")
         else:
             checks.check_frozen_coefficients(trainer, self.model, self.recipe.optimizer)
-        self._hold_to_tokenizer()
+        self._check_tokenizer()
 
     def on_validation_start(self) -> None:
-        """Raises BadInput if `Trainer.validate` was given a text with another tokenizer."""
+        """Raises BadInput if `Trainer.validate` was given data with a different tokenizer from the model's."""
         if self._stage != "fit":
-            self._hold_to_tokenizer()
+            self._check_tokenizer()
 
     def on_train_start(self) -> None:
         """Readies the module for its first batch, also after a resume."""
@@ -154,7 +157,7 @@ class TrainingModule(RecipeModule):
         self._stop_at_end()
 
     def on_before_batch_transfer(self, batch: Batch, dataloader_idx: int) -> Batch:
-        """Takes the batch that is due from a plan's bare stream, which would start anew after a resume."""
+        """Fetches the current step's batch if the loader is a `TrainingStream`, which would restart on resume."""
         loader = self.trainer.train_dataloader
         if self.trainer.training and isinstance(loader, TrainingStream):
             return loader.batch(self._next_batch)
@@ -172,15 +175,15 @@ class TrainingModule(RecipeModule):
         with self._fastest_matmul():
             self.begin_step(trainer.optimizers[0], self.global_step, self._progress, batch, autocast)
         if self.recipe.needs_expert_load_pass:
-            numbers = range(first, first + trainer.accumulate_grad_batches)
-            batches = [trainer.train_dataloader.batch(number) for number in numbers]
+            indices = range(first, first + trainer.accumulate_grad_batches)
+            batches = [trainer.train_dataloader.batch(index) for index in indices]
             with autocast(), self._fastest_matmul():
                 self.measure_expert_loads(trainer.strategy.batch_to_device(batches), first)
 
     def optimizer_step(
         self, epoch: int, batch_idx: int, optimizer: Optimizer, optimizer_closure: Callable[[], Any]
     ) -> None:
-        """Ends a step and logs it. Raises Diverged rather than take a step that is not finite."""
+        """Ends a step and logs it. If the gradient is not finite, raises Diverged instead of updating the weights."""
         optimizer_closure()  # the forward and backward pass of the last micro-batch
         with self._fastest_matmul():
             grad_norm = self.clip(optimizer)
@@ -197,12 +200,12 @@ class TrainingModule(RecipeModule):
     def configure_gradient_clipping(
         self, optimizer: Optimizer, gradient_clip_val: float | None = None, gradient_clip_algorithm: str | None = None
     ) -> None:
-        """`clip` has applied the recipe's limit. This leaves to Lightning only another one, which the Trainer has."""
+        """Lets Lightning clip only if the Trainer's setting differs from the recipe's, which `clip` has applied."""
         if gradient_clip_val != self.recipe.optimizer.clip_norm or gradient_clip_algorithm == "value":
             super().configure_gradient_clipping(optimizer, gradient_clip_val, gradient_clip_algorithm)
 
     def on_train_batch_end(self, outputs: Any, batch: Batch, batch_idx: int) -> None:
-        """Ends training at the recipe's budget or at `max_steps`. The Trainer then validates a last time, and saves."""
+        """Ends training at the recipe's budget or at `max_steps`. The Trainer then validates once more, and saves."""
         self._stop_at_end()
 
     def on_save_checkpoint(self, checkpoint: dict[str, Any]) -> None:
@@ -215,27 +218,30 @@ class TrainingModule(RecipeModule):
             record.rewind_to_step(checkpoint, self.global_step * self.trainer.accumulate_grad_batches)
 
     def teardown(self, stage: str) -> None:
-        """Lets those parameters learn again that were frozen only for the fit."""
+        """Unfreezes the parameters that were frozen only for the fit."""
         self._end_stage()
 
     def _end_stage(self) -> None:
         self._stage = None
-        while self._idle:
-            self._idle.pop().requires_grad_(True)
+        while self._temporarily_frozen:
+            self._temporarily_frozen.pop().requires_grad_(True)
 
     def _fastest_matmul(self) -> AbstractContextManager[None]:
-        """The commands' kernels. Each hook sets them anew, since no hook could restore them after an exception."""
+        """Selects the same matmul kernels as the commands.
+
+        Each hook enters this context separately, because no hook could restore the setting after an exception.
+        """
         # A user's model may call torch's fused attention, which this setting slows down.
         if self.device.type == "cpu" and isinstance(self.model, Bert | Gpt):
             return fastest_fp32_matmul()
         return nullcontext()
 
     def _note_change(self, what: str, step: int) -> None:
-        checks.warn(self.trainer, f"changed since the checkpoint, and followed from step {step + 1} on: {what}")
-        record.note_departure(self._record, f"{what} changed after step {step}")
+        checks.warn(self.trainer, f"changed since the checkpoint, and applied from step {step + 1} on: {what}")
+        record.note_deviation(self._record, f"{what} changed after step {step}")
 
-    def _hold_to_tokenizer(self) -> None:
-        """The model keeps the first tokenizer that it is trained with. Raises BadInput if the data has another."""
+    def _check_tokenizer(self) -> None:
+        """Raises BadInput if the data's tokenizer differs from the first one that the model was trained with."""
         data = self.trainer.datamodule
         if not isinstance(data, PretrainingData):
             return
@@ -255,17 +261,17 @@ class TrainingModule(RecipeModule):
 
     @property
     def _precision(self) -> str:
-        """The Trainer's, by a recipe's name for it."""
+        """The Trainer's precision, under the name that recipes use."""
         return "bf16" if self.trainer.precision in ("bf16-mixed", "bf16-true") else "fp32"
 
     @property
     def _reads_by_step(self) -> bool:
-        """Whether the batches are a recipe's, whose place follows from the step."""
+        """Whether the batches come from a recipe, so that the step determines the position in the data."""
         return isinstance(self.trainer.train_dataloader, TrainingBatches | TrainingStream)
 
     @property
     def _next_batch(self) -> int:
-        """The number of the Trainer's next micro-batch, from the start of training."""
+        """The index of the Trainer's next micro-batch, counted from the start of training."""
         return int(self.global_step * self.trainer.accumulate_grad_batches + len(self.losses))
 
     @property

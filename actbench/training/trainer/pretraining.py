@@ -41,7 +41,7 @@ from actbench.training.trainer.checks import (
 )
 from actbench.training.trainer.data import PretrainingData, is_whole_epoch
 from actbench.training.trainer.module import TrainingModule
-from actbench.training.trainer.record import check_names_no_code, edited_activations, note_departure, uncompiled_name
+from actbench.training.trainer.record import check_names_no_code, edited_activations, note_deviation, uncompiled_name
 from actbench.training.trainer.watch import (
     Watch,
     described,
@@ -59,16 +59,17 @@ _trust_code: ContextVar[bool | None] = ContextVar("trust_code", default=None)
 
 
 class PretrainingModule(TrainingModule):
-    """The BERT or GPT of a recipe, as `model`. With `PretrainingData`, a plain Trainer trains it as `pretrain` does.
+    """A LightningModule that holds a recipe's BERT or GPT as `model`.
 
-    It logs "train_loss", "grad_norm" and "lr" for each step, and "validation_loss". `vocab_size` is by default that of
-    the recipe's tokenizer, which is trained if it is not in the cache. A checkpoint keeps both arguments and the
-    tokenizer, and `actbench runs import` makes a run of it.
+    With `PretrainingData`, a default Trainer trains it exactly like `actbench pretrain`. It logs "train_loss",
+    "grad_norm" and "lr" at each step, and "validation_loss". `vocab_size` defaults to the size of the recipe's
+    tokenizer, which is trained if it is not in the cache. A checkpoint stores both arguments and the tokenizer, and
+    `actbench runs import` converts it into a run.
     """
 
     def __init__(self, recipe: Recipe | Mapping[str, Any], vocab_size: int | None = None):
         if isinstance(recipe, Mapping):  # `load_from_checkpoint` gives it as it was saved
-            written = json.loads(json.dumps(dict(recipe)))  # a name in bytes would pass for text later, unchecked
+            written = json.loads(json.dumps(dict(recipe)))  # a name given as bytes would evade the check below
             if _trust_code.get() is False:
                 check_names_no_code(written, "the checkpoint", "load_from_checkpoint(path, trust_code=True)")
             recipe = read_recorded(written, "the checkpoint's recipe")
@@ -87,7 +88,7 @@ class PretrainingModule(TrainingModule):
         if tokens is not None:
             self._record["tokenizer"] = tokens.tokenizer_file.read_text(encoding="utf-8")
         self._vocab_size = vocab_size
-        self._code = code_hashes(recipe)  # of the user's activations in `model`, whatever becomes of their files
+        self._code = code_hashes(recipe)  # hashed now, because the user's files may change after `model` is built
         self._watch = Watch(type(self).__name__)
         self._kinds = _kinds_of_modules(self.model)
         self._as_built = _checksums(self.model), _frozen(self.model)
@@ -99,9 +100,10 @@ class PretrainingModule(TrainingModule):
 
     @classmethod
     def load_from_checkpoint(cls, *arguments: Any, trust_code: bool = False, **keywords: Any) -> Self:
-        """Lightning's method. It runs the file or module that a checkpoint names only with `trust_code`.
+        """Loads a checkpoint as in Lightning. Code that the checkpoint names is run only if `trust_code` is true.
 
-        Raises BadInput without it, and if the activation's code has changed since the checkpoint was trained.
+        Raises BadInput if the checkpoint names a file or module and `trust_code` is false, or if the activation's code
+        has changed since the checkpoint was trained.
         """
         token = _trust_code.set(bool(trust_code))
         try:
@@ -126,9 +128,11 @@ class PretrainingModule(TrainingModule):
         self._watch = Watch(described(self, arguments), users_callbacks(trainer))
         is_untrained = not self._record.keys() & {"recipe", "seconds"}
         if is_untrained and (_checksums(self.model), _frozen(self.model)) != self._as_built:
-            note_departure(self._record, "its weights were changed or frozen before training")
+            note_deviation(self._record, "its weights were changed or frozen before training")
         if isinstance(self.model, Bert):  # only fine-tuning uses the pooler, and DDP would wait for its gradient
-            self._idle = [parameter for parameter in self.model.pooler.parameters() if parameter.requires_grad]
+            self._temporarily_frozen = [
+                parameter for parameter in self.model.pooler.parameters() if parameter.requires_grad
+            ]
             self.model.pooler.requires_grad_(False)
 
     def configure_optimizers(self) -> torch.optim.AdamW:
@@ -137,7 +141,10 @@ class PretrainingModule(TrainingModule):
         return optimizer
 
     def on_load_checkpoint(self, checkpoint: dict[str, Any]) -> None:
-        """Takes weights with or without the wrapper of torch.compile. Refuses those of another function."""
+        """Accepts weights saved with or without the wrapper of torch.compile.
+
+        Raises BadInput if they were trained with different activation code or different modules.
+        """
         super().on_load_checkpoint(checkpoint)
         names = {uncompiled_name(name): name for name in self.state_dict()}
         weights = checkpoint["state_dict"].items()
@@ -155,7 +162,7 @@ class PretrainingModule(TrainingModule):
         self._watch.note("frozen weights", _frozen(self.model))
 
     def on_train_start(self) -> None:
-        """Begins the record from which `runs import` describes a run, or goes on with a checkpoint's."""
+        """Starts the record from which `runs import` describes the run, or continues the checkpoint's record."""
         super().on_train_start()
         trainer, record = self.trainer, self._record
         self._first_step = self.global_step
@@ -163,12 +170,12 @@ class PretrainingModule(TrainingModule):
         self._watch.note("optimiser", optimizer_settings(trainer.optimizers[0]))
         self._watch.note("weights", weight_norms(self.model))
         if not trainer.ckpt_path and record.keys() & {"recipe", "seconds"}:
-            note_departure(record, "it was trained in several fits")
+            note_deviation(record, "it was trained in several fits")
             record.update({"rows": [], "seconds": 0.0, "timed_steps": 0})
         if not self._reads_by_step:
-            note_departure(record, "it was trained on the batches of another loader")
+            note_deviation(record, "it was trained on the batches of another loader")
         if any(isinstance(callback, WeightAveraging) for callback in trainer.callbacks):
-            note_departure(record, "its weights are an average")
+            note_deviation(record, "its weights are an average")
         if self.recipe.start:
             record["swapped"] = follows_a_swap(self.recipe)
         record.setdefault("rows", [])
@@ -186,14 +193,14 @@ class PretrainingModule(TrainingModule):
     def on_train_batch_start(self, batch: Batch, batch_idx: int) -> None:
         """Raises BadInput after a resume from the middle of a step."""
         if not self._has_begun:
-            raise BadInput(Problem("leaves out the recipe's start", key="on_train_start", hint="call super()"))
+            raise BadInput(Problem("skips the recipe's set-up", key="on_train_start", hint="call super()"))
         if self.trainer.accumulate_grad_batches == self.recipe.batch.accumulate:
             check_place_in_step(self.recipe, batch_idx, len(self.losses))
         if not self.losses:
             self._step_began = time.perf_counter()
         super().on_train_batch_start(batch, batch_idx)
 
-    # These only watch a step.
+    # These overrides only check a step for deviations from the recipe.
 
     def begin_step(self, optimizer: Optimizer, *arguments: Any, **keywords: Any) -> None:
         self._watch.check("optimiser", optimizer_settings(optimizer), self._record)
@@ -203,12 +210,12 @@ class PretrainingModule(TrainingModule):
         self._watch.note("optimiser", optimizer_settings(optimizer))
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
-        # Building a batch again takes time, so that is done only for some.
+        # Rebuilding a batch for comparison takes time, so it is done only at the logging interval.
         if self._reads_by_step and self.global_step % self.recipe.logging.every_steps == 0:
             self._watch.note("batches", self.trainer.train_dataloader.batch(self._next_batch))
             self._watch.check("batches", batch, self._record)
         if self.compute_loss is not own_loss:
-            self._watch.depart("loss", self._record)
+            self._watch.report_change("loss", self._record)
         loss = super().training_step(batch, batch_index)
         self._watch.note("loss", loss.detach() / self.trainer.accumulate_grad_batches)  # as the Trainer divides it
         return loss
@@ -230,7 +237,7 @@ class PretrainingModule(TrainingModule):
         self._watch.check("weights", weight_norms(self.model), self._record)
 
     def take_step(self, optimizer: Optimizer) -> None:
-        """Raises BadInput rather than take a step on a part of the recipe's batch, or on more."""
+        """Updates the weights. Raises BadInput if the step has more or fewer micro-batches than the recipe says."""
         if not self.trainer.fast_dev_run:
             check_whole_step(self.recipe, len(self.losses))
         with just_before_update(self.trainer.optimizers[0], self._check_update):
@@ -240,7 +247,7 @@ class PretrainingModule(TrainingModule):
         self._record_step(self.global_step + 1)
 
     def validation_step(self, batch: Batch, batch_idx: int, dataloader_idx: int = 0) -> None:
-        """Logs the mean loss by token: "validation_loss", and "validation_loss/NAME" for each of `validation.sets`."""
+        """Logs the mean loss per token as "validation_loss", or "validation_loss/NAME" for one of `validation.sets`."""
         if batch_idx == dataloader_idx == 0:
             self._check_causality(batch["tokens"][0])
         self._has_validated = self.compute_loss is own_loss
@@ -257,7 +264,7 @@ class PretrainingModule(TrainingModule):
         )
 
     def on_validation_epoch_end(self) -> None:
-        """Records the loss and the coefficients, if a fit has validated on all of the recipe's held-out text."""
+        """Records the loss and the coefficients, if a fit has just validated on all of the recipe's validation data."""
         trainer = self.trainer
         is_whole = isinstance(trainer.datamodule, PretrainingData) and is_whole_epoch(trainer.limit_val_batches)
         # Before its first step, a resumed fit may score only the rest of a validation that was interrupted.
@@ -280,20 +287,20 @@ class PretrainingModule(TrainingModule):
         self._record["has_other_modules"] = _kinds_of_modules(self.model) != self._kinds
         checkpoint["hyper_parameters"] = self._arguments
         if self._stage == "fit" and self._watch.has_changed("weights", weight_norms(self.model)):
-            self._watch.depart("weights", self._record)
+            self._watch.report_change("weights", self._record)
         if self._stage != "fit" and self._as_trained not in (None, _checksums(self.model)):
-            note_departure(self._record, "its weights were changed after training")
+            note_deviation(self._record, "its weights were changed after training")
             # What was measured at the last step is no longer true, so the import measures again.
             rows = self._record.get("rows", [])
             rows[:] = [row for row in rows if row["kind"] == "train" or row["step"] != self.global_step]
         super().on_save_checkpoint(checkpoint)
 
     def teardown(self, stage: str) -> None:
-        """Notes the weights that a fit has left."""
+        """Notes checksums of the weights at the end of a fit, to detect later changes."""
         super().teardown(stage)
         if stage == "fit":
             if self._watch.has_changed("weights", weight_norms(self.model)):
-                self._watch.depart("weights", self._record)
+                self._watch.report_change("weights", self._record)
             self._as_trained = _checksums(self.model)
 
     @property
@@ -306,17 +313,18 @@ class PretrainingModule(TrainingModule):
         return arguments
 
     def _check_modules(self) -> None:
-        """Warns before the first step if the model is no longer made as the recipe says."""
+        """Warns before the first step if the model's modules no longer match the recipe."""
         if _kinds_of_modules(self.model) != self._kinds:
             problem = "the model has other modules than its recipe's, so `runs import` will refuse its checkpoints"
             warn(self.trainer, f"{problem}: only a module that is changed in the same way can load them")
         elif any(name != uncompiled_name(name) for name in self.model.state_dict()):
-            note_departure(self._record, "torch.compile wrapped its model")
-            problem = "torch.compile renames the modules that it wraps, and dropout goes by their names"
-            warn(self.trainer, f"{problem}: this is no pair of a plain training (module.model.compile() keeps them)")
+            note_deviation(self._record, "torch.compile wrapped its model")
+            problem = "torch.compile renames the modules that it wraps, and dropout is seeded by their names"
+            hint = "module.model.compile() keeps the names"
+            warn(self.trainer, f"{problem}: this run cannot be paired with an unmodified run ({hint})")
 
     def _check_causality(self, tokens: Tensor) -> None:
-        """Raises Leaked if a user's code lets a GPT see later tokens. That may begin only as its weights move."""
+        """Raises Leaked if a user's code lets a GPT see later tokens. Such a leak may appear only during training."""
         if self._code and self.recipe.model.family == "gpt" and sees_later_tokens(self.model, tokens, self._vocab_size):
             raise Leaked(f"the activation lets the model see later tokens at step {self.global_step}: use only dim=-1")
 
@@ -347,7 +355,7 @@ def _frozen(model: nn.Module) -> list[str]:
 
 
 def _kinds_of_modules(model: nn.Module) -> list[str]:
-    """Leaves out the wrappers of torch.compile: the module within has the same plain name, and takes their place."""
+    """Returns the class name of each module. A torch.compile wrapper is replaced by the module that it wraps."""
     kinds = {}
     for name, module in model.named_modules():
         kinds[uncompiled_name(f"{name}.").strip(".")] = type(module).__qualname__

@@ -1,4 +1,4 @@
-"""What a Trainer's checkpoint holds beside Lightning's own state, and how a resume is held to it."""
+"""The record that actbench adds to a Trainer's checkpoint, and the checks of a resumed fit against that record."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -19,9 +19,10 @@ from actbench.store.rows import Row
 KEY = "actbench"  # of the record in a checkpoint
 NO_TOKENIZER = "this checkpoint of 0.5.0 does not hold its tokenizer, which is rebuilt from the recipe's corpus"
 
-# How the keys of a recipe begin that a Trainer's training does not depend on.
+# Prefixes of the recipe keys that do not affect training with a Trainer.
 WITHOUT_EFFECT = ("name", "hardware.", "logging.", "checkpoint.", "finetuning.", "start.run", "validation.every_steps")
-# The weights belong to the model, the optimiser's state to its groups, and the place in the text to the batch's size.
+# Prefixes of the keys that must match a checkpoint. The weights depend on the model, the optimiser state on the
+# parameter groups, and the position in the corpus on the batch size.
 OF_WEIGHTS = ("model.",)
 OF_STATE = (
     *OF_WEIGHTS,
@@ -36,28 +37,28 @@ CHANGEABLE = ("model.dropout", "model.mask_fraction")
 
 
 class Record(TypedDict, total=False):
-    """How a module's weights were trained. Checkpoints of 0.5.0 give at most the recipe."""
+    """How a module's weights were trained. Checkpoints of 0.5.0 hold at most the recipe."""
 
     recipe: dict[str, Any]
-    plain_adamw: bool  # the training of a user's model was begun by 0.5.0, and keeps its groups
-    # With PretrainingData.
+    plain_adamw: bool  # training of a user's model started under 0.5.0, and keeps its parameter groups
+    # Only with PretrainingData.
     tokenizer: str  # its JSON
     data: schema.DataRecord
-    # Of a PretrainingModule: what its run needs after `runs import`.
+    # Only for a PretrainingModule: what `runs import` needs to write the run.
     code: dict[str, str]
     swapped: bool
     hardware: schema.HardwareRecord
     environment: schema.Environment
     rows: list[Row]
     seconds: schema.Number
-    timed_steps: int  # that `seconds` covers
+    timed_steps: int  # the number of steps that `seconds` covers
     peak_memory_bytes: int
-    has_other_modules: bool  # than the recipe's model, so no run could load it
-    departures: list[str]  # the reasons why these are not the weights that `pretrain` would give
+    has_other_modules: bool  # the model's modules differ from the recipe's, so no run could load it
+    departures: list[str]  # deviations from the recipe: why these weights differ from those of `pretrain`
 
 
 def read_record(checkpoint: Mapping[str, Any], where: str) -> Record:
-    """Raises BadInput if it is damaged."""
+    """Returns the record in a checkpoint. Raises BadInput if the record is damaged."""
     if KEY not in checkpoint:
         recipe = checkpoint.get("hyper_parameters", {}).get("recipe")
         return {"recipe": recipe} if isinstance(recipe, dict) else {}
@@ -67,13 +68,16 @@ def read_record(checkpoint: Mapping[str, Any], where: str) -> Record:
         raise BadInput(Problem(f"damaged: {error}", where)) from None
 
 
-def note_departure(record: Record, reason: str) -> None:
-    """Adds a reason to the record's `departures`, once."""
+def note_deviation(record: Record, reason: str) -> None:
+    """Adds a deviation from the recipe to the record's "departures", unless it is already there.
+
+    `reason` is hashed when the run is imported, so rewording it changes which runs are paired.
+    """
     record["departures"] = sorted({*record.get("departures", ()), reason})
 
 
 def changed_keys(saved: Recipe, recipe: Recipe, fixed: tuple[str, ...]) -> list[str]:
-    """The keys in which the recipe differs from a checkpoint's. Raises BadInput for those that begin as in `fixed`."""
+    """Returns the keys in which `recipe` differs from `saved`. Raises BadInput for a key with a prefix in `fixed`."""
     changed = changes(_values(saved), _values(recipe))
     keys = [key for key in changed if not key.startswith(WITHOUT_EFFECT)]
     problems = []
@@ -95,13 +99,13 @@ def _values(recipe: Recipe) -> dict[str, Any]:
 
 
 def edited_activations(record: Record, recipe: Recipe, code: Mapping[str, str]) -> list[str]:
-    """The names of the user's activations whose `code`, by slot, is not what the record's weights were trained with."""
+    """Returns the user's activations whose code has changed since training. `code` has the current hashes, by site."""
     trained_with, placed = record.get("code", {}), placement(recipe.model)
     return sorted({placed[slot].name for slot in code if trained_with.get(slot, code[slot]) != code[slot]})
 
 
 def uncompiled_name(name: str) -> str:
-    """A weight's name without what `torch.compile(module)` puts into it."""
+    """Returns a weight's name without the "_orig_mod." that `torch.compile(module)` inserts."""
     return name.replace("_orig_mod.", "")
 
 
@@ -109,12 +113,15 @@ def check_tokenizer(of_model: str, of_data: str) -> None:
     """Raises BadInput if two tokenizers, given as JSON, differ. The error names a file that holds the model's."""
     tokenizer = Tokenizer.from_str(of_model)
     if identity(tokenizer) != identity(Tokenizer.from_str(of_data)):
-        hint = f"to read this text with the model's, set tokenizer.file={cached_tokenizer(tokenizer, 'the model')}"
-        raise BadInput(Problem("the text has another tokenizer than the model", key="tokenizer", hint=hint))
+        hint = f"to use the model's tokenizer, set tokenizer.file={cached_tokenizer(tokenizer, 'the model')}"
+        raise BadInput(Problem("the data and the model have different tokenizers", key="tokenizer", hint=hint))
 
 
 def check_same_corpus(saved: Recipe, recipe: Recipe) -> None:
-    """For a checkpoint without its tokenizer. Raises BadInput if the recipe would train another, and names no file."""
+    """Raises BadInput if the recipe names no tokenizer file and would train a different tokenizer from `saved`.
+
+    This check is for checkpoints that do not hold their tokenizer.
+    """
     if not recipe.tokenizer.file and (recipe.corpus, recipe.tokenizer) != (saved.corpus, saved.tokenizer):
         message = "differs from the checkpoint's, which holds no tokenizer"
         hint = "use the checkpoint's corpus and tokenizer, or name the model's tokenizer in tokenizer.file"
@@ -129,7 +136,7 @@ def check_names_no_code(written: Mapping[str, Any], where: str, option: str) -> 
 
 
 def _code_in(value: object) -> Iterator[str]:
-    """Yields each text in a model's section that could name a file or a module, also among an activation's options."""
+    """Yields each string in a model section, including activation options, that could name a file or a module."""
     if isinstance(value, str) and set(value) & set(".:(") and not value.removeprefix("layers.").isdigit():
         yield value
     elif isinstance(value, Mapping):
@@ -140,9 +147,9 @@ def _code_in(value: object) -> Iterator[str]:
 
 
 def rewind_to_step(checkpoint: dict[str, Any], n_batches: int) -> None:
-    """Takes the micro-batches after the first `n_batches` out of a checkpoint's counts, so that they are read again.
+    """Rewinds a checkpoint's batch counters to `n_batches`, so that later micro-batches are read again on resume.
 
-    An exception or a time limit may end a fit within a step, and no checkpoint holds the gradients up to there.
+    An exception or a time limit may end a fit in the middle of a step, and checkpoints hold no accumulated gradients.
     """
     progress = checkpoint["loops"]["fit_loop"]["epoch_loop.batch_progress"]
     total, of_epoch = progress["total"], progress["current"]

@@ -1,8 +1,9 @@
-"""Observes whether the steps of a fit are the recipe's.
+"""Detects where the steps of a fit deviate from the recipe.
 
 A subclass, a hook or a callback may add a penalty to the loss, edit the gradients or the weights, or change the
-optimiser. Such a training is no pair of a plain one. The names of the overridden methods cannot tell, because most of
-them only log. So the module notes what its own code has made, and compares that with what the Trainer then uses.
+optimiser. Such a run must not be paired with an unmodified run. Checking which methods are overridden would not work,
+because most overrides only log. Instead, the module notes the values that its own code produces, and compares them with
+the values that the Trainer then uses.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -15,14 +16,14 @@ from torch.optim import Optimizer
 from torch.utils.hooks import RemovableHandle
 
 from actbench.activations import Activation
-from actbench.training.trainer.record import Record, note_departure
+from actbench.training.trainer.record import Record, note_deviation
 
 
 class Watch:
-    """Notes values by what they are, such as "loss", and adds a departure to the record when one has changed."""
+    """Notes values under labels such as "loss", and records a deviation from the recipe when a value has changed."""
 
     def __init__(self, module_name: str, callback_names: Sequence[str] = ()):
-        # A departure names its possible causes, so that two trainings that depart in different ways are no pair either.
+        # A deviation names its possible causes, so that two runs that deviate in different ways are not paired either.
         self.suspects = f"{module_name} or {' or '.join(callback_names) or 'a callback'}"
         self._noted: dict[str, object] = {}
 
@@ -30,20 +31,26 @@ class Watch:
         self._noted[what] = value
 
     def check(self, what: str, value: object, record: Record) -> None:
-        """A value that was never noted counts as changed: the module's own code was left out."""
+        """Records a deviation if `value` differs from the noted value, or if no value was noted.
+
+        A missing note means that the module's own code was skipped.
+        """
         if not _are_equal(self._noted.pop(what, None), value):
-            self.depart(what, record)
+            self.report_change(what, record)
 
     def has_changed(self, what: str, value: object) -> bool:
         """Whether the value differs from one that was noted and is not checked yet."""
         return what in self._noted and not _are_equal(self._noted[what], value)
 
-    def depart(self, what: str, record: Record) -> None:
-        note_departure(record, f"{self.suspects} changed its {what}")
+    def report_change(self, what: str, record: Record) -> None:
+        note_deviation(record, f"{self.suspects} changed its {what}")
 
 
 def described(owner: object, settings: Mapping[str, object]) -> str:
-    """Such as "Penalised(weight=0.1)": one class with two weights of a penalty trains in two ways."""
+    """Describes an object by its class and numeric settings, as in "Penalised(weight=0.1)".
+
+    The settings are included because one class with two different penalty weights trains in two different ways.
+    """
     numbers = ", ".join(f"{name}={value}" for name, value in settings.items() if isinstance(value, int | float))
     return f"{type(owner).__name__}({numbers})" if numbers else type(owner).__name__
 
@@ -55,7 +62,7 @@ def users_callbacks(trainer: Trainer) -> list[str]:
 
 
 def just_before_update(optimizer: Optimizer, check: Callable[[Optimizer], None]) -> RemovableHandle:
-    """Has `check` called after the step's closure, in which Lightning runs its last hooks and clips the gradients."""
+    """Registers `check` to run after the step's closure, in which Lightning runs its last hooks and clips gradients."""
 
     def add_check(_: Optimizer, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> tuple[Any, Any]:
         def closure() -> object:
@@ -69,19 +76,19 @@ def just_before_update(optimizer: Optimizer, check: Callable[[Optimizer], None])
 
 
 def weight_norms(model: nn.Module) -> Tensor:
-    """They stand for the weights. The activations' coefficients are left out, since some clamp themselves."""
+    """Returns each weight's norm, as a fingerprint. Coefficients are skipped, since some clamp themselves."""
     activations = [module for module in model.modules() if isinstance(module, Activation)]
     coefficients = {coefficient for activation in activations for coefficient in activation.parameters()}
     return torch.stack([weight.detach().norm() for weight in model.parameters() if weight not in coefficients])
 
 
 def gradient_norm(parameters: Iterable[nn.Parameter]) -> Tensor:
-    """It stands for the gradients, of which a copy would take as much memory again."""
+    """Returns the total gradient norm, as a fingerprint. A copy of the gradients would double their memory."""
     return nn.utils.get_total_norm([parameter.grad for parameter in parameters if parameter.grad is not None])
 
 
 def optimizer_settings(optimizer: Optimizer) -> object:
-    """Its class, and the parameters and the numbers of each group."""
+    """Returns the optimiser's class, and each group's parameter ids and numeric settings."""
     groups = []
     for group in optimizer.param_groups:
         numbers = {key: value for key, value in group.items() if isinstance(value, int | float | tuple)}

@@ -62,7 +62,7 @@ def test_a_run_that_runs_out_of_memory_goes_on_in_pieces(tiny_recipe, monkeypatc
 
 def test_a_small_device_gets_pieces_from_the_start_and_too_small_a_one_the_error(tiny_recipe, monkeypatch):
     recipe = tiny_recipe("gpt", **SHORT)
-    room = footprint.memory_bytes(load_recipe(recipe), "fp32", pieces=2, device="cpu")
+    room = footprint.memory_bytes(load_recipe(recipe), "fp32", oom_splits=2, device="cpu")
     monkeypatch.setattr(footprint, "device_bytes", lambda device: room)
     assert train(recipe).info["hardware"]["pieces"] == 2
     with_room_for(0, monkeypatch)
@@ -137,7 +137,7 @@ def test_the_estimate_covers_the_features_that_a_kernel_keeps(tiny_recipe, kerne
 def test_both_sides_of_a_pair_are_split_alike(monkeypatch):
     monkeypatch.setattr(footprint, "device_bytes", lambda device: 10 * 2**30)
     recipes = [load_recipe(Path("ladder/35m"), [f"model.activation.name={name}"]) for name in ("gelu", "raf", "swiglu")]
-    assert {footprint.pieces_that_fit(recipe, Hardware("cuda", "bf16", True, 1)) for recipe in recipes} == {2}
+    assert {footprint.oom_splits_that_fit(recipe, Hardware("cuda", "bf16", True, 1)) for recipe in recipes} == {2}
 
 
 @pytest.mark.parametrize("name", ["raf", "poly_relu", "poly_norm", "swiglu"])

@@ -132,12 +132,12 @@ def test_a_refused_resume_leaves_the_checkpoint_of_an_exception_whole(file, half
     saving = {"enable_checkpointing": True, "callbacks": [OnExceptionCheckpoint(".")]}
     for changes, arguments, named in [
         (["batch.accumulate=1"], {}, "batch.accumulate"),
-        ([text_of_half(corpus_file)], {}, "another tokenizer"),
+        ([text_of_half(corpus_file)], {}, "different tokenizers"),
         ([], {"min_steps": 99}, "min_steps"),
     ]:
         assert named in refusal(partial(fit, load_recipe(file, changes), saved, **saving, **arguments))
         assert saved.read_bytes() == half.read_bytes()
-    assert "followed from" not in capsys.readouterr().err
+    assert "applied from" not in capsys.readouterr().err
 
 
 @pytest.mark.slow

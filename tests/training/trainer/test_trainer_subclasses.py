@@ -67,7 +67,7 @@ def test_a_model_that_torch_compile_has_wrapped_loads_resumes_and_is_imported(fi
     with torch.compiler.set_stance("force_eager"):
         fitted(wrapped(), max_steps=1)
         module = fitted(wrapped(), "model.ckpt")
-    assert "module.model.compile() keeps them" in capsys.readouterr().err
+    assert "module.model.compile() keeps the names" in capsys.readouterr().err
     run = imported()
     assert run.info["data"]["departures"] == ["torch.compile wrapped its model"]
     assert have_same_weights(load(run), module)
