@@ -1,9 +1,10 @@
 """What does the activation function do to a Transformer language model, and is the difference real?
 
-From Python: `try_activations("mine.py:f")`, `runs()`, `Run(name).metrics()`, `load(name)` and
-`activations.create("raf")`.
-In a model of your own: `swap`, `parameter_groups`, `restore` and `plot_activations`.
-For Lightning's Trainer: `PretrainingModule(recipe)` and `PretrainingData(recipe)`.
+- To compare activations: `try_activations("mine.py:f")`.
+- To read the results: `runs()`, `Run(name).metrics()` and `load(name)`.
+- To build an activation module: `activations.create("raf")`.
+- To replace the activations of your own model: `swap`, `parameter_groups`, `restore` and `plot_activations`.
+- To train with Lightning's Trainer: `PretrainingModule(recipe)` and `PretrainingData(recipe)`.
 """
 
 from __future__ import annotations
@@ -45,17 +46,21 @@ __all__ = [
     "try_activations",
 ]
 
-_LATE = {
+_LAZY_IMPORTS = {
     "PretrainingData": "actbench.training.trainer.data",
     "PretrainingModule": "actbench.training.trainer.pretraining",
     "try_activations": "actbench.trial.run",
 }
 
-Folder = str | Path | None  # that holds the runs; None: as for the commands, $ACTBENCH_RUNS or `runs`
+Folder = str | Path | None  # the folder of runs; None means $ACTBENCH_RUNS or else `runs`, as on the command line
 
 
 class Run:
-    """A run, given by its folder, its name or a prefix of its name. `info` is its record: recipe, data, machine."""
+    """A stored run. `name` is the run's folder, its name, or a prefix of its name.
+
+    `folder` is where runs are looked up by name: by default $ACTBENCH_RUNS, or else `runs`. The attribute `info` holds
+    the run's metadata, such as its recipe, data and machine.
+    """
 
     def __init__(self, name: str | Path, folder: Folder = None):
         from actbench.files import runs_folder
@@ -65,14 +70,17 @@ class Run:
         self.info = self.stored.info
 
     def metrics(self) -> pd.DataFrame:
-        """Returns the training metrics, one row per step and kind of measurement."""
+        """Returns the metrics logged during training, with one row per step and kind of measurement."""
         import pandas as pd
 
         return pd.DataFrame(self.stored.metrics())
 
 
 def runs(where: str | None = None, folder: Folder = None) -> pd.DataFrame:
-    """Returns the table of `actbench runs list`: all runs in a folder, or those that match an expression."""
+    """Returns the runs in `folder` as a DataFrame, with the columns of `actbench runs list`.
+
+    `where` is an expression that filters the runs. A damaged run is skipped with a warning.
+    """
     import pandas as pd
 
     from actbench.files import no_folder, runs_folder
@@ -92,8 +100,9 @@ def runs(where: str | None = None, folder: Folder = None) -> pd.DataFrame:
 def load(run: str | Path | Run, folder: Folder = None) -> tuple[Bert | Gpt | Finetuned, PreTrainedTokenizerFast]:
     """Returns a run's model and tokenizer. The model is on the CPU and in evaluation mode.
 
-    `model(ids)` maps token ids (B, T) without padding to logits: (B, T, V) for a pre-trained model, task logits for a
-    fine-tuned one. A pre-trained model takes no attention mask; `runs export --to-hf` gives one that does.
+    `model(ids)` maps unpadded token ids of shape (B, T) to logits. The logits have shape (B, T, V) for a pre-trained
+    model. A fine-tuned model returns the logits of its task. A pre-trained model does not accept an attention mask. If
+    you need a mask, export the model with `actbench runs export --to-hf`.
     """
     from actbench.evaluation import load as loading
 
@@ -114,22 +123,33 @@ def swap(
     plain_blocks: bool | None = None,
     **options: Any,
 ) -> Swap:
-    """Gives each feed-forward block of any model an `activation` of its own, in place: "raf", say, or "mine.py:Act".
+    """Replaces the activation in each feed-forward block of a PyTorch model, in place.
 
-    `sample` is what the model is called with: a tensor, a tuple of arguments, or a dict of them by name. On the inputs
-    that it gives each block, the coefficients are whitened and, with `fit`, start as near to the old function as they
-    can. `where` chooses activations by name instead, as "*.mlp.act" does. `options` are the activation's, and a
-    starting value among them is kept. They may also follow its name, as in "raf(degrees=[3, 2])". Gated blocks
-    also take any function of a gate and a value.
+    Each block gets a separate instance of the new activation. The defaults suit a trained model. For a model that you
+    will train from scratch, pass `from_scratch=True`.
 
-    That suits a trained model. With `from_scratch`, nothing is fitted or whitened: the activation starts as in `try`.
-    A `matched_scale` of {"input": k, "output": c} then makes it c f(k x).
-    In a new model with gated blocks, such as LLaMA, a function of one input needs `plain_blocks`. True replaces the
-    blocks with ungated ones of the same size, as in `try`. False keeps them, and puts the function into the gate.
+    - `activation`: the name of the new activation, such as "raf" or "mine.py:Act". Gated blocks also accept any
+      function of a gate and a value.
+    - `sample`: an example input for the model: a tensor, a tuple of positional arguments, or a dict of keyword
+      arguments. The model is run on it to record each activation's inputs. The trainable coefficients are whitened on
+      those inputs.
+    - `where`: selects the activations to replace by module name, such as "*.mlp.act", instead of by their position in a
+      feed-forward block.
+    - `fit`: initialises the coefficients so that the new function is as close as possible to the old function on the
+      recorded inputs.
+    - `from_scratch`: initialises the activation as in `actbench try`, without fitting or whitening.
+    - `matched_scale`: with `from_scratch`, {"input": k, "output": c} rescales the activation f to c f(k x).
+    - `plain_blocks`: required to put a function of one input into an untrained model with gated blocks, such as LLaMA.
+      True replaces the gated blocks with ungated blocks of the same size, as in `actbench try`. False keeps the gated
+      blocks, and applies the function to the gate.
+    - `options`: the activation's options. An initial value that you give here is kept, not fitted. Options can also be
+      written after the name, as in "raf(degrees=[3, 2])".
 
-    Returns what was replaced and how far the outputs moved. In a model with an adapter of peft, the new activations
-    belong to that adapter. Raises BadInput, and leaves the model as it was, if a feed-forward block's activation cannot
-    be replaced, the model fails on the sample, or the activation is unknown or does not suit the blocks.
+    Returns a summary of which activations were replaced and how much the model's outputs changed. If the model has a
+    peft adapter, the new activations become part of that adapter.
+
+    Raises BadInput if a feed-forward block's activation cannot be replaced, if the model fails on the sample, or if the
+    activation is unknown or incompatible with the blocks. The model is then left unchanged.
     """
     from actbench.activations.swapping import swap as swapping
 
@@ -139,11 +159,14 @@ def swap(
 def parameter_groups(
     model: nn.Module, lr: float, *, weight_decay: float | None = None, activation_lr: float | None = None
 ) -> list[dict[str, Any]]:
-    """Returns an optimiser's groups of the parameters that learn, named "matrices", "vectors" and "activation".
+    """Returns the trainable parameters as optimiser groups, named "matrices", "vectors" and "activation".
 
-    Only the matrices have `weight_decay`, which is the optimiser's by default. `activation_lr` is the coefficients'
-    rate: by default 1e-3 where `swap` has whitened them, and `lr` elsewhere. With whitened coefficients and an
-    `lr` above 1e-3, raises BadInput unless it is given. Warns if the swapped activations are frozen.
+    - `weight_decay`: applies to the "matrices" group only. The default is the optimiser's own weight decay.
+    - `activation_lr`: the learning rate of the activations' coefficients. The default is 1e-3 for coefficients that
+      `swap` has whitened, and `lr` for all other coefficients.
+
+    Raises BadInput if coefficients are whitened, `lr` is above 1e-3, and `activation_lr` is not given. Warns if the
+    swapped activations are frozen.
     """
     from actbench.activations.swapping import swap as swapping
 
@@ -151,14 +174,19 @@ def parameter_groups(
 
 
 def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust_code: bool = False) -> nn.Module:
-    """Puts the swapped activations of a saved model into `model`, with their coefficients, and returns `model`.
+    """Loads the swapped activations of a saved model into `model`, with their coefficients, and returns `model`.
 
-    `saved` is a folder that `save_pretrained` wrote, a .safetensors file or a state dict. No other weights are loaded,
-    except that a gated block which was saved as a plain one is built again with its matrices.
+    `saved` is a folder written by `save_pretrained`, a .safetensors file or a state dict. No other weights are loaded,
+    with one exception: if `swap` replaced a gated block with an ungated block, that block is rebuilt with its saved
+    weights. Activations that belong to a peft adapter move from the base model to the adapter once peft has loaded it.
 
-    Raises BadInput if it has no such activations, if a folder has other matrices than the model, or, without
-    `trust_code`, if an activation is named like "mine.py:Act". After any error, the model is as it was. An adapter's
-    activations leave the base model once peft has loaded the adapter.
+    Raises BadInput in these cases:
+
+    - `saved` contains no swapped activations.
+    - `saved` is a folder whose weight matrices differ from those of `model`.
+    - An activation is named by its code, as in "mine.py:Act", and `trust_code` is not set.
+
+    After any error, the model is unchanged.
     """
     from actbench.activations.swapping import restoring
 
@@ -167,9 +195,10 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust
 
 
 def plot_activations(model: nn.Module, file: str | Path, *, sample: Any = None) -> None:
-    """Draws each activation as it is and as it started, over its inputs on `sample`, to .svg, .png or .pdf.
+    """Plots each activation's current and initial function, and saves the figure to a .svg, .png or .pdf file.
 
-    The model is a swapped one, or one of actbench's own: from `load`, or the `model` of a PretrainingModule.
+    Each function is plotted over the inputs that it receives when the model is run on `sample`. `model` is a model that
+    `swap` has changed, a model returned by `load`, or the `model` attribute of a PretrainingModule.
     """
     from actbench.files import user_path
     from actbench.nn.build import trained_and_untrained
@@ -179,14 +208,14 @@ def plot_activations(model: nn.Module, file: str | Path, *, sample: Any = None) 
 
 
 def __getattr__(name: str) -> Any:
-    """Imports these when they are first used, so that `import actbench` stays quick."""
+    """Imports `activations` and the names in _LAZY_IMPORTS on first use, so that `import actbench` stays fast."""
     if name == "activations":
         return importlib.import_module("actbench.activations")
-    if name in _LATE:
-        return getattr(importlib.import_module(_LATE[name]), name)
+    if name in _LAZY_IMPORTS:
+        return getattr(importlib.import_module(_LAZY_IMPORTS[name]), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-# These come last, because a hook runs at once if its library is imported already.
+# These come last, because a hook runs immediately if its library has already been imported.
 register_post_import_hook("actbench.activations.swapping.patches:patch_transformers", "transformers.modeling_utils")
 register_post_import_hook("actbench.activations.swapping.patches:patch_peft", "peft")

@@ -2,5 +2,5 @@
 
 from actbench.cli.main import main
 
-if __name__ == "__main__":  # processes that tokenise import it
+if __name__ == "__main__":  # spawned tokenizer workers import this module too
     main()

@@ -15,23 +15,26 @@ MAX_FILE_PROBLEMS = 5  # shown per file
 MAX_PROBLEMS = 100  # shown per message
 MAX_CHARACTERS = 1000  # per part of a message, which may quote user input
 MAX_NAMES = 40  # in a hint that lists all known names
-# The time to find the nearest name grows with the length of the word and the number of names.
+# These limit the search for a similar name, whose cost grows with the word's length and the number of names.
 MAX_WORD, MAX_COMPARED = 200, 200_000
 # Terminal control characters, and lone surrogates, which cannot be written to a file.
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 def strip_control_chars(text: str) -> str:
-    """The text with a replacement character for each control character; line ends and tabs stay."""
+    """Returns the text with each control character replaced by U+FFFD. Newlines and tabs are kept."""
     return _CONTROL.sub("\N{REPLACEMENT CHARACTER}", text)
 
 
 def say(message: str) -> None:
-    """Prints a message on stderr at once, as plain text. A closed terminal or pipe ends the messages, not the run."""
+    """Prints a message to stderr as plain text, and flushes it.
+
+    If the terminal or pipe is closed, later messages are discarded and the run continues.
+    """
     try:
         print(strip_control_chars(message), file=sys.stderr, flush=True)
     except OSError:
-        sys.stderr = io.StringIO()  # or Python would fail to flush it at exit
+        sys.stderr = io.StringIO()  # otherwise Python would fail to flush it at exit
 
 
 def redraws() -> bool:
@@ -39,16 +42,17 @@ def redraws() -> bool:
     return sys.stderr.isatty() and "JPY_PARENT_PID" not in os.environ
 
 
-Say = Callable[[str], None]  # takes a line of text for the user, as `say` and `print` do
+Say = Callable[[str], None]  # shows a line of text to the user, like `say` or `print`
 
 
 @dataclass(frozen=True)
 class Problem:
-    """One thing wrong with something the user gave.
+    """One error in the user's input.
 
-    `where` is the place as the user knows it ("nano.yaml:12", "--set a.b=c", a file name); `key` the dotted
-    recipe key, if there is one; `hint` what to type instead. `kind` is for code that adds to a problem on its way up:
-    it must not read the message.
+    where: the location in the user's terms, such as "nano.yaml:12", "--set a.b=c" or a file name.
+    key: the dotted recipe key, if there is one.
+    hint: what to type instead.
+    kind: lets a caller recognise the problem and add context to it, without parsing the message.
     """
 
     message: str
@@ -63,19 +67,19 @@ class Problem:
 
 
 def _shortened(text: str) -> str:
-    """The text, without its middle where it is long."""
+    """Returns the text, with its middle cut out if it is longer than MAX_CHARACTERS."""
     half = MAX_CHARACTERS // 2
     return text if len(text) <= MAX_CHARACTERS else f"{text[:half]} ... {text[-half:]}"
 
 
 class ActbenchError(Exception):
-    """Base of the errors that reach the user as a message instead of a traceback."""
+    """Base class of the errors that are shown to the user as a message instead of a traceback."""
 
     exit_code = 1
 
 
 class BadInput(ActbenchError):
-    """Something that the user gave cannot be used. Holds every problem, not only the first (exit code 2)."""
+    """The user's input is invalid (exit code 2). `problems` lists every problem found, not only the first."""
 
     exit_code = 2
 
@@ -100,11 +104,11 @@ class RunFailed(ActbenchError):
 
 
 class Diverged(RunFailed):
-    """A training's numbers stopped being finite, as they would again."""
+    """Training produced NaN or infinite values. Repeating the run would give the same result."""
 
 
 class Leaked(RunFailed):
-    """A decoder's predictions depend on later tokens, so its loss means nothing."""
+    """A causal model's predictions depend on future tokens, so its loss is meaningless."""
 
 
 class Interrupted(ActbenchError):
@@ -118,7 +122,7 @@ class Interrupted(ActbenchError):
 
 @contextlib.contextmanager
 def rewriting_problems(change: Callable[[Problem], Problem]) -> Iterator[None]:
-    """Applies `change` to every problem of a BadInput that the body raises."""
+    """Applies `change` to every problem of a BadInput that is raised inside the `with` block."""
     try:
         yield
     except BadInput as error:
@@ -126,7 +130,7 @@ def rewriting_problems(change: Callable[[Problem], Problem]) -> Iterator[None]:
 
 
 def first_line(error: BaseException) -> str:
-    """The first line of an error's message; the name of its class where it has none."""
+    """Returns the first line of an exception's message, or its class name if the message is empty."""
     return (str(error).strip() or type(error).__name__).splitlines()[0][:300]
 
 
@@ -146,7 +150,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
 
 def nearest(word: str, known: Collection[str]) -> str:
-    """A hint naming what the user may have meant: the closest of `known`, or else all, if they are few."""
+    """Returns a hint with the closest name in `known`. If none is close, the hint lists all names if they are few."""
     if hint := did_you_mean(word, known):
         return hint
     return f"known: {', '.join(sorted(known))}" if 0 < len(known) <= MAX_NAMES else ""

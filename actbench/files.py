@@ -21,7 +21,7 @@ COMPRESSED = (".gz", ".zst")
 
 _LFS_POINTER = b"version https://git-lfs.github.com/spec/"
 _FORMULA = re.compile(r"\s*[=+\-@＝＋－＠].", re.DOTALL)  # a spreadsheet would evaluate such a cell as a formula
-_MAX_NULS = 4  # in the first kilobyte of a text
+_MAX_NULS = 4  # in the first kilobyte of a text file
 
 
 def reject_lfs_pointer(start: bytes, path: Path) -> None:
@@ -32,12 +32,12 @@ def reject_lfs_pointer(start: bytes, path: Path) -> None:
 
 
 def user_path(name: str | Path) -> Path:
-    """Returns the path with its leading ~ expanded. One that names no home, as in ~data, stays."""
+    """Returns the path with a leading ~ expanded. If ~name is not a user's home, as in ~data, it is left unchanged."""
     return Path(os.path.expanduser(name))  # noqa: PTH111 (Path.expanduser raises for those)
 
 
 def runs_folder(given: str | Path | None) -> Path:
-    """Returns the folder of runs that a command would use: the given one, or else $ACTBENCH_RUNS, or else `runs`."""
+    """Returns the folder of runs: `given` if it is set, or else $ACTBENCH_RUNS, or else `runs`."""
     return user_path(given or os.environ.get("ACTBENCH_RUNS") or RUNS)
 
 
@@ -47,7 +47,7 @@ def no_folder(name: str | Path, hint: str) -> BadInput:
 
 
 def why_no_folder(name: str | Path) -> str:
-    """Says what is at a path that is not a folder."""
+    """Returns the error message for a path that is not a folder: it is either a file or missing."""
     return "is a file, not a folder" if user_path(name).exists() else "no such folder"
 
 
@@ -58,12 +58,12 @@ def read_text(path: Path) -> str:
 
 
 def read_json(path: Path) -> Any:
-    """Returns the data of a JSON file. Raises BadInput as `read_text`, and naming the line at which it is not JSON."""
+    """Parses a JSON file. Raises BadInput for an unreadable file, or with the line number for invalid JSON."""
     return parse_json(read_text(path), path)
 
 
 def read_object(path: Path) -> dict[str, Any]:
-    """Returns the object in a JSON file. Raises BadInput as `read_json`, and for other data."""
+    """Parses a JSON file that holds an object. Raises BadInput like `read_json`, and for any other JSON value."""
     data = read_json(path)
     if not isinstance(data, dict):
         raise BadInput(Problem("not a JSON object", str(path)))
@@ -103,7 +103,7 @@ def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
 
 @contextlib.contextmanager
 def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
-    """Opens a file as bytes, decompressing it if needed. Raises BadInput as `open_text` does."""
+    """Opens a file as bytes, decompressing it if needed. Raises BadInput for a missing or damaged file."""
     try:
         with _decompressed(path) as stream:
             file = io.BufferedReader(stream)

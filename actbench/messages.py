@@ -1,6 +1,6 @@
-"""What actbench tells its user while it works. Every package writes to `log`, the logger named "actbench".
+"""Progress messages and warnings. Every package writes to `log`, the logger named "actbench".
 
-Messages are for people: code decides by a message's level, and never by its words.
+Messages are for people. Code may branch on a message's level, but never on its wording.
 """
 
 import logging
@@ -9,17 +9,17 @@ from contextlib import AbstractContextManager, contextmanager
 
 from actbench.errors import Say, say
 
-# Between INFO and WARNING: what a user should learn even while a study plans hundreds of runs, such as a slow step.
+# Between INFO and WARNING: shown even while a study plans hundreds of runs, for instance to announce a slow step.
 NOTICE = 25
-WARNING = "warning: "  # begins the line of a warning
-CONSTANT = "\N{DAGGER}"  # marks a score
-ON_CONSTANT = f"{CONSTANT}: one run or more gives every example the same answer, and so has the score of a constant."
+WARNING = "warning: "  # the prefix of a warning
+CONSTANT = "\N{DAGGER}"  # marks the score of a model that predicts the same answer for every example
+ON_CONSTANT = f"{CONSTANT}: at least one run gives every example the same answer, so its score is that of a constant."
 
 Filter = Callable[[logging.LogRecord], bool]
 
 
 class _Lines(logging.Handler):
-    """Gives each message to a function as a line of text, and marks the warnings."""
+    """A handler that passes each message to `write` as a line of text, with a prefix for warnings."""
 
     def __init__(self, write: Say):
         super().__init__()
@@ -30,7 +30,7 @@ class _Lines(logging.Handler):
         self.write(prefix + record.getMessage())
 
 
-# As Lightning does, the logger brings its own handler: notebooks and a cluster's jobs then show progress unasked.
+# Like Lightning's logger, this one has its own handler, so notebooks and cluster jobs show progress without any setup.
 log = logging.getLogger("actbench")
 log.addHandler(_Lines(say))
 log.propagate = False
@@ -40,7 +40,7 @@ if log.level == logging.NOTSET:
 
 @contextmanager
 def sent_to(write: Say | None) -> Iterator[None]:
-    """Gives the body's messages to `write` instead of stderr. With None, they go where they would anyway."""
+    """Sends the messages logged in the `with` block to `write` instead of stderr. None changes nothing."""
     handlers = log.handlers
     if write is not None:
         log.handlers = [_Lines(write)]
@@ -52,7 +52,7 @@ def sent_to(write: Say | None) -> Iterator[None]:
 
 @contextmanager
 def copying_warnings(write: Say) -> Iterator[None]:
-    """Also gives the body's warnings to `write`, each once."""
+    """Also sends each distinct warning logged in the `with` block to `write`."""
     handler = _Lines(lambda line: write(line.removeprefix(WARNING)))
     handler.setLevel(logging.WARNING)
     handler.addFilter(Once())
@@ -65,8 +65,8 @@ def copying_warnings(write: Say) -> Iterator[None]:
 
 @contextmanager
 def filtered(keep: Filter) -> Iterator[None]:
-    """Drops those of the body's messages for which `keep` is false."""
-    log.filters.insert(0, keep)  # the innermost first, or an outer Once would count a muted message as given
+    """Drops the messages logged in the `with` block for which `keep` returns False."""
+    log.filters.insert(0, keep)  # innermost first, or an outer Once would record a muted message as shown
     try:
         yield
     finally:
@@ -74,23 +74,23 @@ def filtered(keep: Filter) -> Iterator[None]:
 
 
 def only_from(level: int) -> AbstractContextManager[None]:
-    """Drops the body's messages below this level."""
+    """Drops the messages logged in the `with` block that are below `level`."""
     return filtered(lambda record: record.levelno >= level)
 
 
 def muted() -> AbstractContextManager[None]:
-    """Drops all of the body's messages. It is for work that is done a second time, and has been reported."""
+    """Drops all messages logged in the `with` block. Use it to repeat work whose messages were already shown."""
     return filtered(lambda record: False)
 
 
 def each_warning_once() -> AbstractContextManager[None]:
-    """Drops those of the body's warnings that it has given before."""
+    """Drops repeats of a warning within the `with` block."""
     once = Once()
     return filtered(lambda record: record.levelno < logging.WARNING or once(record))
 
 
 class Once:
-    """A filter that keeps each message the first time."""
+    """A logging filter that passes only the first occurrence of each message."""
 
     def __init__(self) -> None:
         self.seen: set[str] = set()
