@@ -1,4 +1,7 @@
-"""Downloads and checks the twenty public-domain books of the manual's results: `python -m actbench.data.books`."""
+"""Downloads and verifies the twenty public-domain books used for the manual's results.
+
+Run it as `python -m actbench.data.books`.
+"""
 
 import argparse
 import signal
@@ -15,19 +18,19 @@ from actbench.messages import log
 from actbench.store.atomic import sha256
 
 SOURCE = "https://raw.githubusercontent.com/mlschmitt/classic-books-markdown/944882722e9a96fa6cf2739dc2ea757e101f412f"
-HASHES = Path(__file__).with_name("books.sha256")  # as sha256sum writes them
+HASHES = Path(__file__).with_name("books.sha256")  # in the format of sha256sum
 
 
 def get_books(folder: Path) -> int:
-    """Downloads the books that the folder lacks, and returns how many it then has. It overwrites nothing.
+    """Downloads the books that are missing from the folder, and returns the total number of books. Never overwrites.
 
-    Raises BadInput if the folder holds any other text, and ActbenchError if a download fails or has another hash.
+    Raises BadInput if the folder holds any other file, and ActbenchError if a download fails or has the wrong hash.
     """
     hashes = {}
     for line in HASHES.read_text(encoding="utf-8").splitlines():
         digest, name = line.split(maxsplit=1)
         hashes[name] = digest
-    for path in sorted(folder.rglob("[!.]*")):  # a corpus would include every one of them
+    for path in sorted(folder.rglob("[!.]*")):  # any other file would end up in the corpus
         if path.is_file() and sha256(path) != hashes.get(path.relative_to(folder).as_posix()):
             hint = "remove it, or name another folder"
             raise BadInput(Problem("is not one of the books as they were published", str(path), hint=hint))
@@ -39,13 +42,13 @@ def get_books(folder: Path) -> int:
             url = f"{SOURCE}/{quote(name)}"
             try:
                 download_url_to_file(url, str(path), hash_prefix=digest, progress=False)
-            except (OSError, HTTPException, RuntimeError) as error:  # the last is for a wrong hash
+            except (OSError, HTTPException, RuntimeError) as error:  # RuntimeError means a wrong hash
                 raise ActbenchError(f"{url}: cannot be downloaded: {error} (the same command resumes)") from None
     return len(hashes)
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code."""
+    """Runs the command, and returns its exit code."""
     parser = argparse.ArgumentParser("python -m actbench.data.books", description="Download and check the books.")
     parser.add_argument("folder", nargs="?", default="books", type=user_path, help="default: books")
     folder = parser.parse_args(arguments).folder

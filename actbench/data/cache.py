@@ -26,7 +26,7 @@ from actbench.store.run import data_sha256
 
 FORMAT = 1
 META = "meta.json"
-ALWAYS_HASHED = 1 << 30  # bytes, which take a second or two; a larger file is hashed again only when it was modified
+ALWAYS_HASHED = 1 << 30  # bytes, hashed in a second or two; a larger file is hashed again only if it was modified
 ENTRY = re.compile(r"(builtin|texts|tokens)/[0-9a-f]{16,}|builtin/text")
 
 Build = Callable[[Path, Path], dict[str, Any]]
@@ -34,7 +34,12 @@ Build = Callable[[Path, Path], dict[str, Any]]
 
 @dataclass(frozen=True)
 class Entry:
-    """A complete entry: its folder, its facts (JSON data), its title in messages, and whether it was just built."""
+    """A complete cache entry.
+
+    facts: its metadata, as JSON data.
+    title: its name in messages.
+    built: True if it was built just now, False if it was found in the cache.
+    """
 
     folder: Path
     facts: dict[str, Any]
@@ -57,8 +62,8 @@ def work_folder(folder: Path) -> Path:
 def fetch(folder: Path, build: Build, title: str) -> Entry:
     """Returns the entry in a folder; builds it with `build(new_folder, work) -> facts` if it is missing or damaged.
 
-    `build` fills the new folder. It may keep intermediate results in `work`, complete ones with a checksum.
-    Raises RunFailed when the cache cannot be written; errors of `build` pass through.
+    `build` fills the new folder. It may keep intermediate results in `work`, and mark those that are complete with
+    `write_checksum`. Raises RunFailed if the cache cannot be written. Other errors of `build` propagate.
     """
     entry = open_entry(folder, verify=True)
     if entry is None:
@@ -120,7 +125,7 @@ def write_checksum(*files: Path) -> None:
 
 
 def checksum_matches(*files: Path) -> bool:
-    """Returns whether the files are as `write_checksum` found them."""
+    """Returns whether the files still have the hashes that `write_checksum` recorded."""
     recorded = _read(Path(f"{files[0]}.sha256"))
     return recorded is not None and all(map(Path.is_file, files)) and recorded == " ".join(map(sha256, files))
 
@@ -143,7 +148,7 @@ def open_entry(folder: Path, *, verify: bool = False) -> Entry | None:
 
 
 def folders() -> dict[str, Path]:
-    """Returns the folders of all entries, complete or not, by name. Folders of other names are the user's."""
+    """Returns the folders of all entries, complete or not, by name. Ignores folders that the user has added."""
     paths = sorted(path.with_suffix("") for path in root().glob("*/*") if path.is_dir())
     by_name = {f"{path.parent.name}/{path.name}": path for path in paths}
     return {name: path for name, path in by_name.items() if ENTRY.fullmatch(name)}
@@ -184,7 +189,7 @@ def remove(folder: Path) -> int:
 
 
 def _on_disk(folder: Path) -> list[Path]:
-    """Returns an entry's folder and its work folders, as far as they exist."""
+    """Returns those of an entry's folder and work folders that exist."""
     return [path for path in (folder, *folder.parent.glob(f"{folder.name}.*")) if path.is_dir()]
 
 
@@ -194,7 +199,7 @@ def file_sha256(path: Path) -> str:
 
 
 def _current_sha256(path: Path) -> str:
-    """Like `file_sha256`, but each process reads a small file anew: a disk that damages a file changes no timestamp."""
+    """Like `file_sha256`, but each process hashes a small file again, because disk corruption changes no timestamp."""
     return file_sha256(path) if path.stat().st_size > ALWAYS_HASHED else sha256_once(path)
 
 
@@ -213,12 +218,12 @@ def memoized(key: Any, compute: Callable[[], str]) -> str:
 
 
 def recall(key: Any, kind: str = "files") -> str | None:
-    """Returns the text that was remembered for a key."""
+    """Returns the string that `remember` cached for a key, or None."""
     return _read(_memo_path(key, kind))
 
 
 def remember(key: Any, text: str, kind: str = "files") -> None:
-    """Caches a short text. This is only an optimisation, so write errors are ignored."""
+    """Caches a short string on disk. This is only an optimisation, so write errors are ignored."""
     memo = _memo_path(key, kind)
     with contextlib.suppress(OSError):
         memo.parent.mkdir(parents=True, exist_ok=True)

@@ -9,7 +9,7 @@ from pathlib import Path
 from actbench.errors import BadInput, Problem
 from actbench.files import open_text
 
-MAX_ROW = 100_000_000  # characters of a table's row or a line of JSON, which is held in memory as a whole
+MAX_ROW = 100_000_000  # characters in a table row or a line of JSON; limited because a row is held in memory
 MAX_TITLE_LINES = 20
 
 Fields = tuple[int, list[str]]  # a table's row: the number of its first line, and its fields
@@ -18,7 +18,7 @@ _QUOTE_INSIDE_FIELD = re.compile(r'[^\t"]"+[^\t\n"]')
 
 
 def read_lines(path: Path) -> Iterator[str]:
-    """Yields a file's lines. Raises BadInput for one of more than MAX_ROW characters, before reading all of it."""
+    """Yields a file's lines. Raises BadInput for a line over MAX_ROW characters, without reading the whole line."""
     with open_text(path) as file:
         for number, line in enumerate(iter(lambda: file.readline(MAX_ROW + 1), ""), start=1):
             if len(line) > MAX_ROW:
@@ -28,7 +28,7 @@ def read_lines(path: Path) -> Iterator[str]:
 
 def too_long(what: str, where: str) -> BadInput:
     """The error for a row that has more than MAX_ROW characters."""
-    hint = "give each document a line of its own, as jq -c '.[]' does with a JSON list, or save the text as .txt"
+    hint = "put each document on its own line (for a JSON list: jq -c '.[]'), or save the corpus as .txt"
     return BadInput(Problem(f"{what} has more than {MAX_ROW:,} characters, the limit for one row", where, hint=hint))
 
 
@@ -37,7 +37,7 @@ def read_fields(path: Path, *, is_csv: bool, doubled: bool, titled: bool) -> Ite
 
     `doubled` and `titled` are as in `file_formats.read_rows`.
     """
-    csv.field_size_limit(MAX_ROW)  # the default, 131,072 characters, is less than many documents have
+    csv.field_size_limit(MAX_ROW)  # the default, 131,072 characters, is too small for many documents
     n_skipped, separator = _find_header(path, ",;\t|" if is_csv else "\t", titled)
     is_quoted = is_csv or _is_quoted_tsv(path, doubled)
     reader = csv.reader(
@@ -63,15 +63,16 @@ def _find_header(path: Path, separators: str, titled: bool) -> tuple[int, str]:
     for number, line in enumerate(islice(read_lines(path), MAX_TITLE_LINES)):
         separator = max(separators, key=line.count)
         fields = [field for field in next(csv.reader([line], delimiter=separator)) if field.strip()]
-        if len(fields) >= min_fields and not fields[0].startswith("sep="):  # a line for Excel
+        if len(fields) >= min_fields and not fields[0].startswith("sep="):  # Excel's separator declaration
             return number, separator
     return 0, separators[0]
 
 
 def _is_quoted_tsv(path: Path, doubled: bool) -> bool:
-    """Whether a TSV file is quoted as pandas and spreadsheets quote it. In GLUE's files, a quote is ordinary text.
+    """Whether a TSV file uses CSV quoting, like the output of pandas and spreadsheets. GLUE's files do not.
 
-    A program that quotes fields doubles every quote inside them, and published files never begin with a quote.
+    A program that quotes fields doubles every quote inside them, so a lone quote inside a field means that quotes are
+    ordinary text. A file that begins with a quote is quoted, because no published file begins with one.
     """
     escaped_quote = '""""' if doubled else '""'
     for number, line in enumerate(read_lines(path)):

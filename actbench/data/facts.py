@@ -1,4 +1,4 @@
-"""What is known about a corpus and its tokens. The cache stores these facts, and a run copies them into run.json."""
+"""Metadata ("facts") of a corpus and its tokens. The cache stores it, and a run copies it into run.json."""
 
 from typing import NotRequired, TypedDict
 
@@ -9,7 +9,7 @@ class FileFacts(TypedDict):
 
 
 class CorpusFacts(TypedDict, total=False):
-    """Where a text is from. Each source adds keys of its own."""
+    """Where a corpus comes from. Each kind of source adds its own keys."""
 
     source: str
     files: list[FileFacts]
@@ -18,7 +18,7 @@ class CorpusFacts(TypedDict, total=False):
 
 
 class TextSize(TypedDict):
-    """The size of a text. Of token files, only the tokens are known."""
+    """The size of a corpus or split. For token files, only the number of tokens is known."""
 
     tokens: int
     documents: NotRequired[int]
@@ -34,14 +34,14 @@ class PartFacts(TypedDict):
 
 
 class TokenFacts(TypedDict):
-    """A corpus that is packed for training."""
+    """A corpus that has been tokenised and packed for training."""
 
     hash: str
     corpus: CorpusFacts
     vocabulary_size: int
     splits: dict[str, TextSize]  # "train" and "validation"
     parts: NotRequired[list[PartFacts]]  # of a mixture, in the order of their tokens
-    has_separator: NotRequired[bool]  # of token files: whether a token stands between their documents
+    has_separator: NotRequired[bool]  # token files only: whether a token separates their documents
 
 
 class SetFacts(TextSize):

@@ -12,7 +12,7 @@ from actbench.data.delimited import MAX_ROW, Fields, read_fields, read_lines, to
 from actbench.errors import BadInput, Problem, bad_file
 from actbench.files import COMPRESSED, open_text, parse_json, reject_lfs_pointer, unreadable
 
-TEXT = (".txt", ".tokens", ".raw")  # the last two are how WikiText names its plain text
+TEXT = (".txt", ".tokens", ".raw")  # WikiText uses the last two for plain text
 JSON = (".jsonl", ".ndjson", ".json")  # C4's and Dolma's JSON lines end in .json.gz
 COLUMNS = (".parquet", ".arrow")
 EXTENSIONS = (*TEXT, *JSON, ".csv", ".tsv", *COLUMNS)
@@ -22,10 +22,10 @@ T = TypeVar("T")
 
 
 class Row(dict[str, Any]):
-    """A row's values by column. `where` is its location in the file; `fault` reports a wrong number of columns.
+    """A row's values by column name. `where` is its location in the file; `fault` reports a wrong number of columns.
 
-    `repeated` has the second value of each name that heads two columns which disagree. Indexing such a name raises
-    BadInput.
+    If two columns have the same name but different values, `repeated` holds the second value, and indexing the row by
+    that name raises BadInput.
     """
 
     def __init__(self, names: Sequence[str], values: Sequence[Any], where: str):
@@ -33,7 +33,7 @@ class Row(dict[str, Any]):
         self.where = where
         self.fault = "" if len(values) == len(names) else f"{len(values)} columns instead of {len(names)}"
         self.repeated: dict[str, Any] = {}
-        if len(values) > len(names):  # it is unknown which value is whose
+        if len(values) > len(names):  # the values cannot be assigned to columns
             return
         for name, value in zip(names, values, strict=False):
             if self.get(name, "") == "":
@@ -48,13 +48,13 @@ class Row(dict[str, Any]):
 
 
 def two_columns(name: str, where: str) -> BadInput:
-    """The error for a column that is needed, if another one with the same name has a different value."""
+    """Returns the error for a required column whose name occurs twice, with different values."""
     return BadInput(Problem(f"two columns mean {name}, and they disagree", where, hint="rename or delete one of them"))
 
 
 def kind_of(path: Path) -> str:
     """Returns the file's extension, such as ".jsonl.gz", or ".txt" for an unknown one. Raises BadInput for a pipe."""
-    with suppress(OSError):  # which is reported when the file is opened
+    with suppress(OSError):  # the error is reported later, when the file is opened
         if path.is_fifo():
             raise BadInput(Problem("is a pipe, which can be read only once", str(path), hint="save it as a file"))
     name = (path.stem if path.suffix.lower() in LONG_SUFFIXES else path.name).lower()
@@ -66,12 +66,12 @@ def kind_of(path: Path) -> str:
 
 
 def begins_as_json(path: Path) -> bool:
-    """Returns whether a file begins as a JSON object, or a list of them, does."""
+    """Returns whether a file starts like a JSON object or a JSON list of objects."""
     return _begins_with(path, r'\s*(\[\s*)?\{\s*"')
 
 
 def begins_as_strings(path: Path) -> bool:
-    """Returns whether a file begins as a JSON list of strings does."""
+    """Returns whether a file starts like a JSON list of strings."""
     return _begins_with(path, r'\s*\[\s*"')
 
 
@@ -85,10 +85,12 @@ def read_rows(
 ) -> Iterator[Row]:
     """Yields a file's rows. A file of unknown kind is read as TSV.
 
-    `only` is the one column that the caller uses. `names` are the columns of a table without a header; other names are
-    in lower case. `doubled` is for a published file whose quotes are doubled already. With `titled`, a table has
-    several columns, so a line with a single cell above its header is a title. Raises BadInput for a file that cannot
-    be read, naming the line.
+    only: the name of the column to read, if the caller needs just one.
+    names: the column names for a table without a header. Names read from a header are converted to lower case.
+    doubled: the file is a published one in which the quotes in the text are already doubled.
+    titled: the table has several columns, so a line with a single cell above the header is skipped as a title.
+
+    Raises BadInput, with the line number, if the file cannot be read.
     """
     kind = kind_of(path)
     if kind.startswith(JSON):
@@ -104,9 +106,10 @@ class UnknownLabel(ValueError):
 
 
 def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **options: Any) -> tuple[list[T], int]:
-    """Parses every row, whose columns also have lower-case names. Returns the results and the number of bad rows.
+    """Applies `parse` to every row, and returns the results and the number of rejected rows.
 
-    Raises BadInput like `read_rows`, and also, listing the rejected rows, if their fraction exceeds the tolerance.
+    `parse` can also index the columns by their lower-case names. Raises BadInput like `read_rows`. Also raises
+    BadInput, listing the rejected rows, if their fraction exceeds `tolerance`.
     """
     parsed = []
     problems = []
@@ -126,7 +129,7 @@ def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **op
 
 
 def find_columns(row: Row, *choices: Sequence[str]) -> Sequence[str]:
-    """Returns the first of the choices that the row has. Raises BadInput, naming the columns that are missing."""
+    """Returns the first set of column names in `choices` that the row has. Raises BadInput naming missing columns."""
     missing_by_choice = []
     for names in choices:
         missing = [name for name in names if name not in row]
@@ -142,7 +145,7 @@ def find_columns(row: Row, *choices: Sequence[str]) -> Sequence[str]:
     raise BadInput(Problem(f"no column {', '.join(missing)}", row.where, hint=hint, kind="other table"))
 
 
-_SURROGATE = re.compile(r"[\ud800-\udfff]")  # JSON can hold one, as of an emoji that was cut off
+_SURROGATE = re.compile(r"[\ud800-\udfff]")  # JSON can hold a lone surrogate, such as half of a truncated emoji
 
 
 def text_of(values: Mapping[str, Any], name: str) -> str:
@@ -167,7 +170,7 @@ def json_rows(path: Path, only: str | None) -> Iterator[Row]:
         if not text:
             continue
         where = f"{path}:{number}"
-        if is_first and _goes_on(text):  # the file is one value over several lines
+        if is_first and _is_incomplete_json(text):  # the file is one value over several lines
             text = _joined(line, lines, where)
         value = parse_json(text, path, number)
         if is_first and only and _is_list_of_texts(value):
@@ -200,7 +203,7 @@ def _json_row(value: Any, where: str) -> Row:
     return Row(list(value), list(value.values()), where)
 
 
-def _goes_on(line: str) -> bool:
+def _is_incomplete_json(line: str) -> bool:
     """Whether a line of JSON is only the beginning of a value."""
     is_open_list = line.startswith("[") and not line.endswith("]")
     return is_open_list or line.endswith(("{", "[", ",", ":"))
@@ -227,7 +230,7 @@ def _arrow_rows(path: Path, only: str | None) -> Iterator[Row]:
                 number += 1
                 yield Row(batch.schema.names, values, f"{path}: row {number}")
     except (pyarrow.ArrowException, UnicodeDecodeError) as error:
-        raise BadInput(Problem(f"not a whole {path.suffix[1:]} file: {error}", str(path))) from None
+        raise BadInput(Problem(f"not a complete {path.suffix[1:]} file: {error}", str(path))) from None
     except OSError as error:
         raise unreadable(path, error) from None
 
@@ -250,9 +253,9 @@ def _batches(path: Path, only: str | None) -> Iterator[Any]:
 
 
 def _table_rows(path: Path, rows: Iterable[Fields], names: Sequence[str]) -> Iterator[Row]:
-    """Names the fields of a CSV or TSV file by its header or, if it has none, by `names`."""
+    """Yields the rows of a CSV or TSV file, with column names from its header or, if it has none, from `names`."""
     header: list[str] = []
-    headings: set[str] = set()  # as they are written
+    headings: set[str] = set()  # the header's cells before normalisation
     for number, values in rows:
         is_first = not header
         is_repeated = len(headings) > 1 and set(values) == headings  # as in tables that were joined with `cat`

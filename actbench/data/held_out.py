@@ -1,10 +1,10 @@
-"""Finds held-out data in training data, by its content. Corpora, tasks and tables all use this check.
+"""Detects held-out data in training data by content. Corpora, tasks and tables all use this contamination check.
 
-Only hashes of the held-out data are kept in memory, and the training data streams past them. Texts are compared without
-their white space and case, so a copy is found however its lines are wrapped.
+Only hashes of the held-out data are kept in memory, and the training data is streamed. The comparison ignores white
+space and case, so a copy is found even if its lines are wrapped differently.
 
 - `HeldOutRows` finds copies of a task's examples.
-- `HeldOutText` finds copies of a corpus' documents, also inside longer texts, by their n-grams and their sentences.
+- `HeldOutText` finds copies of a corpus' documents, even inside longer documents, by matching n-grams and sentences.
 """
 
 import hashlib
@@ -17,26 +17,26 @@ from itertools import chain
 
 import numpy as np
 
-NGRAM = 128  # bytes without white space: about 28 words, which two texts do not share by chance. A power of two
-BOILERPLATE = 10  # an n-gram that a corpus has more often is typical of it, as a licence or a footer is
-MAX_BOILERPLATE = 0.5  # of a held-out text. With more, the corpus is one text many times over
-MIN_SENTENCE = 24  # bytes without white space. Shorter sentences are shared by chance
-# Unrelated documents share many sentences, such as lines of code. A larger share means that a copy was shuffled.
+NGRAM = 128  # bytes without white space (about 28 words), too long to match by chance. Must be a power of two
+BOILERPLATE = 10  # an n-gram that occurs more often than this is boilerplate, such as a licence or a footer
+MAX_BOILERPLATE = 0.5  # fraction of the held-out data. Above it, the matches count as duplicates after all
+MIN_SENTENCE = 24  # bytes without white space. Shorter sentences match by chance
+# Unrelated documents share many sentences, such as lines of code. A larger fraction indicates a shuffled copy.
 TOLERATED_SENTENCES = 0.3
 
 _WORD = 8  # bytes that are hashed as one number
-_HASHED_AT_ONCE = 1 << 15  # bytes, whose hashes fit into the processor's cache
+_HASHED_AT_ONCE = 1 << 15  # bytes; few enough for their hashes to fit in the CPU cache
 _MULTIPLIER = 0x9E3779B97F4A7C15
 _WEIGHTS = np.uint64(_MULTIPLIER) ** np.arange(NGRAM // _WORD, 0, -1, dtype=np.uint64)
 _WHITE_SPACE = string.whitespace.encode()
-_SENTENCE = re.compile(r"[^.!?\n]+[.!?\n]*|[.!?\n]+")  # a line's end counts as a sentence's
+_SENTENCE = re.compile(r"[^.!?\n]+[.!?\n]*|[.!?\n]+")  # a newline also ends a sentence
 _SENTENCE_ENDS = bytes.maketrans(b".!?", b"\n\n\n")
 
-Documents = Iterable[Iterable[str]]  # each in blocks, so that a long one need not be in memory as a whole
+Documents = Iterable[Iterable[str]]  # each document is streamed in blocks, so a long one need not fit in memory
 
 
 class HeldOutRows:
-    """The held-out rows of a table. A row is the texts that the model reads, without the label.
+    """The held-out rows of a table. A row consists of the model's input texts, without the label.
 
     >>> held_out = HeldOutRows([("A premise.", "A hypothesis.")])
     >>> ("a  premise.", "a hypothesis.") in held_out
@@ -51,24 +51,25 @@ class HeldOutRows:
 
 
 def row_hash(row: Sequence[str]) -> bytes:
-    """Returns 16 bytes that rows have in common if they differ only in case and spacing."""
-    # Unlike `_normalised`, this keeps words apart: in a short text, "1 23" and "12 3" differ.
+    """Returns a 16-byte hash of the row that ignores case and spacing."""
+    # Unlike `_normalised`, this keeps word boundaries, because in a short text "1 23" and "12 3" differ.
     fields = [" ".join(field.casefold().split()) for field in row]
     return hashlib.blake2b("\n".join(fields).encode(), digest_size=16).digest()
 
 
 class HeldOutText:
-    """Held-out documents, and which parts of them were found in training data.
+    """An index of held-out documents that records which of their parts occur in training data.
 
-    Each document is cut into n-grams, and those are looked for at every position of the training data. Documents that
-    are shorter than an n-gram are found as whole documents, or where they follow one another in the same order.
+    Each document is cut into n-grams, which are searched for at every position of the training data. A document that is
+    shorter than an n-gram matches if it is a whole training document, or if several short documents occur in the same
+    order in both sets.
 
-    Shuffling a text's lines breaks its n-grams, so its sentences are looked for too.
+    Shuffling a document's lines breaks its n-grams, so sentences are matched too.
     """
 
     def __init__(self, documents: Documents):
         hashes = array("Q")
-        spans = array("q")  # of each long document: its first n-gram, and the one after its last
+        spans = array("q")  # the start and stop index in `hashes` of each long document
         self._short_bytes: Counter[int] = Counter()  # by the hash of a short document
         self._sentence_bytes: Counter[int] = Counter()  # by the hash of a sentence
         self._n_bytes = 0
@@ -97,48 +98,49 @@ class HeldOutText:
         self._is_found = np.zeros(len(self._hashes), bool)
         self._found_short: set[int] = set()
         self._found_sentences: set[int] = set()
-        # A table of the hashes' first bits rules out most positions, several times as fast as a binary search does.
+        # A lookup table of the hashes' leading bits rules out most positions, several times faster than binary search.
         n_bits = max(20, (16 * len(self._hashes)).bit_length())
         self._shift = np.uint64(64 - n_bits)
-        self._may_be_known = np.zeros(1 << n_bits, bool)
-        self._may_be_known[self._hashes >> self._shift] = True
+        self._prefilter = np.zeros(1 << n_bits, bool)
+        self._prefilter[self._hashes >> self._shift] = True
 
     def search(self, training: Documents, *, ignore_boilerplate: bool = False) -> float:
-        """Reads the training documents once, and returns the share of the held-out text that they have.
+        """Reads the training documents once, and returns the fraction of the held-out data that occurs in them.
 
-        `ignore_boilerplate` suits a random split of one corpus, whose further documents would have that text too.
+        `ignore_boilerplate` disregards frequent n-grams. Use it for a random split of one corpus, where unseen
+        documents would contain the same boilerplate.
         """
         counts = np.zeros(len(self._hashes), np.int64)
         self._found_short, self._found_sentences = set(), set()
-        for chunk in _overlapping_chunks(self._noting_short_texts(training)):
+        for chunk in _overlapping_chunks(self._match_short_texts(training)):
             _, ngrams = self._matches(chunk)
             np.add.at(counts, ngrams, 1)
         self._is_found = counts > 0
         if ignore_boilerplate and self._share_of(counts > BOILERPLATE) <= MAX_BOILERPLATE:
             self._is_found &= counts <= BOILERPLATE
-        of_short = sum(self._short_bytes[key] for key in self._found_short) / max(1, self._n_bytes)
-        of_sentences = sum(self._sentence_bytes[key] for key in self._found_sentences) / max(1, self._n_bytes)
-        share = max(self._share_of(self._is_found), of_short)
-        if of_sentences - share <= TOLERATED_SENTENCES:  # those in copied passages are counted already
+        short_share = sum(self._short_bytes[key] for key in self._found_short) / max(1, self._n_bytes)
+        sentence_share = sum(self._sentence_bytes[key] for key in self._found_sentences) / max(1, self._n_bytes)
+        share = max(self._share_of(self._is_found), short_share)
+        if sentence_share - share <= TOLERATED_SENTENCES:  # sentences in copied passages are counted already
             self._found_sentences = set()
             return share
-        return of_sentences
+        return sentence_share
 
     def _share_of(self, is_chosen: np.ndarray) -> float:
-        """Returns the share of the held-out text that some of its distinct n-grams make up."""
+        """Returns the fraction of the held-out data covered by the distinct n-grams that `is_chosen` selects."""
         return float(is_chosen[self._in_order].sum() / max(1, len(self._in_order)))
 
     @property
     def n_copied_documents(self) -> int:
-        """The number of documents, of at least an n-gram, that the last search found whole."""
+        """The number of documents that the last search found in full, among those at least one n-gram long."""
         n_missing_before = np.append(0, np.cumsum(~self._is_found[self._in_order]))
         first, last = n_missing_before[self._spans].T
         return int((first == last).sum())
 
     def removed_from(self, read: Callable[[], Documents]) -> Iterator[Iterator[str]]:
-        """Yields the training documents without the held-out text that the last search found.
+        """Yields the training documents without the held-out passages that the last search found.
 
-        `read` is called twice: a copy may go on in the next document, so one reader has to run ahead.
+        `read` is called twice. A copy may continue in the next document, so one reader has to run ahead of the other.
         """
         coverage = self._coverage(map(_normalised, chain.from_iterable(read())))
         flags = bytearray()
@@ -158,18 +160,18 @@ class HeldOutText:
         for blocks in read():
             cleaned_blocks = map(cleaned, blocks)
             yield cleaned_blocks
-            for _ in cleaned_blocks:  # blocks that the caller has skipped have flags too
+            for _ in cleaned_blocks:  # consume the flags of blocks that the caller skipped
                 pass
 
     def _is_in_found_sentence(self, block: str) -> np.ndarray:
-        """Returns a flag for each byte of the normalised block."""
+        """Returns, for each byte of the normalised block, whether it is in a sentence that the last search found."""
         sentences = _SENTENCE.findall(block)
         is_found = [hash(_sentences(sentence)[0]) in self._found_sentences for sentence in sentences]
         return np.repeat(np.array(is_found, bool), [len(_normalised(sentence)) for sentence in sentences])
 
     def _coverage(self, texts: Iterable[bytes]) -> Iterator[bytes]:
         """Yields a flag for each byte of the joined texts: whether it is in an n-gram that the last search found."""
-        is_carried = np.zeros(NGRAM - 1, bool)  # of the bytes that a chunk shares with the one before it
+        is_carried = np.zeros(NGRAM - 1, bool)  # flags of the bytes that overlap the previous chunk
         for chunk in _overlapping_chunks(texts):
             positions, ngrams = self._matches(chunk)
             starts = positions[self._is_found[ngrams]]
@@ -183,8 +185,8 @@ class HeldOutText:
             yield is_covered[: 1 - NGRAM].tobytes()
         yield is_carried.tobytes()
 
-    def _noting_short_texts(self, documents: Documents) -> Iterator[bytes]:
-        """Yields the normalised blocks, and notes the held-out sentences and short documents that come by."""
+    def _match_short_texts(self, documents: Documents) -> Iterator[bytes]:
+        """Yields the normalised blocks, and records which held-out sentences and short documents occur in them."""
         for blocks in documents:
             beginning = b""
             for block in blocks:
@@ -198,7 +200,7 @@ class HeldOutText:
     def _matches(self, text: bytes) -> tuple[np.ndarray, np.ndarray]:
         """Returns the positions at which a held-out n-gram begins, and the index of each in the sorted hashes."""
         hashes = _hashes_at_every_position(text)
-        positions = np.flatnonzero(self._may_be_known.take((hashes >> self._shift).view(np.int64)))
+        positions = np.flatnonzero(self._prefilter.take((hashes >> self._shift).view(np.int64)))
         candidates = hashes[positions]
         ngrams = np.searchsorted(self._hashes, candidates) % max(1, len(self._hashes))
         is_match = self._hashes[ngrams] == candidates
@@ -211,12 +213,15 @@ def _normalised(text: str) -> bytes:
 
 
 def _sentences(text: str) -> list[bytes]:
-    """Returns the text's sentences and lines, normalised and without their ends."""
+    """Returns the text's sentences and lines, normalised and without final punctuation or newlines."""
     return text.encode().lower().translate(_SENTENCE_ENDS, _WHITE_SPACE.replace(b"\n", b"")).split(b"\n")
 
 
 def _without(block: str, is_copied: np.ndarray) -> str:
-    """Removes the flagged bytes of the normalised block from the block, and the white space between them."""
+    """Returns the block without the flagged bytes and the white space between them.
+
+    `is_copied` has one flag per byte of the normalised block.
+    """
     data = np.frombuffer(block.encode(), np.uint8)
     place_in_data = np.flatnonzero(~np.isin(data, list(_WHITE_SPACE)))
     edges = np.flatnonzero(np.diff(is_copied, prepend=False, append=False))
@@ -247,7 +252,10 @@ def _hashes_at_every_position(text: bytes) -> np.ndarray:
 
 
 def _mixed(words: np.ndarray) -> np.ndarray:
-    """A product carries bits only upwards, so without this a word's last byte would reach only 8 bits of a hash."""
+    """Mixes each word's high bits into its low bits.
+
+    Multiplication only carries bits upwards, so without this a word's last byte would affect only 8 bits of a hash.
+    """
     return words ^ (words >> np.uint64(29))
 
 

@@ -1,4 +1,4 @@
-"""Reads the Hugging Face hub: the corpus `hub`, pinned to its revision's commit, task examples, and tokenizers."""
+"""Reads from the Hugging Face hub: corpora (pinned to a commit), task examples and tokenizers."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -35,9 +35,9 @@ class Unreachable(BadInput):
 
 
 def download(dataset: str, pattern: str, hint: str) -> Path:
-    """Returns a folder with the files of a data set that match; without a connection, those downloaded earlier.
+    """Downloads the files of a dataset that match `pattern`, and returns their folder. Offline, uses a cached copy.
 
-    Raises Unreachable when there are none, BadInput when it cannot be read for another reason; `hint` is what to do.
+    Raises Unreachable if it is offline and has no copy, and BadInput for any other failure. Both errors show `hint`.
     """
     from huggingface_hub import snapshot_download
 
@@ -51,9 +51,9 @@ def download(dataset: str, pattern: str, hint: str) -> Path:
 
 
 def tokenizer_path(file: str) -> Path:
-    """Returns the path that `tokenizer.file` names. For hf:ID or hf:ID@REVISION, the model's tokenizer is downloaded.
+    """Returns the path that `tokenizer.file` names. For hf:ID or hf:ID@REVISION, downloads that model's tokenizer.
 
-    Without a connection an earlier download is used. Raises BadInput when there is none, or no such model.
+    Offline, uses a cached copy. Raises BadInput if there is no such copy, or no such model.
     """
     if not file.startswith("hf:"):
         return Path(file)
@@ -95,13 +95,13 @@ def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
 
 
 def was_opened(corpus: HubCorpus) -> bool:
-    """Whether this machine may have read the data set before. It asks the hub nothing."""
+    """Whether this machine may have read the dataset before. Makes no network request."""
     is_pinned = re.fullmatch(COMMIT, corpus.revision or "")
     return bool(is_pinned or cache.recall([corpus.dataset, corpus.revision], "hub"))
 
 
 def _is_refusal(error: Exception) -> bool:
-    """Whether the hub has answered that the data set is not to be had, as opposed to being busy or down."""
+    """Whether the hub has rejected the request for the dataset, as opposed to being busy or down."""
     if "HfHubHTTPError" not in _class_names(error):
         return False
     status = getattr(getattr(error, "response", None), "status_code", 0)
@@ -116,16 +116,17 @@ def _commit(dataset: str, revision: str | None) -> str:
 
 
 def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: Any) -> Iterator[Document]:
-    """Yields documents. A position is the number of rows read, the stream's state, and whether they were streamed.
+    """Yields the dataset's documents, starting after `position`.
 
-    Raises BadInput when the data set cannot be read, RunFailed when the connection is lost on the way.
+    A position holds the number of rows read, the stream's state, and whether the rows were streamed. Raises BadInput if
+    the dataset cannot be read, and RunFailed if the connection is lost while reading.
     """
     n_read, state, was_streamed = position or (0, None, False)
     try:
         rows, is_streamed = _rows(corpus, commit)
         if position is None and (blank := blank_line(_texts(corpus, rows))):
             for blocks in split_blocks(as_lines(_texts(corpus, rows), blank), marks):
-                yield Document(_reporting_errors(corpus, blocks), None)  # reading cannot resume inside a text
+                yield Document(_reporting_errors(corpus, blocks), None)  # reading cannot resume inside joined lines
             return
         # A stream and a local copy have incompatible states, so after a switch the rows are read again and skipped.
         # `rows.skip` would give them a third kind of state.
@@ -152,7 +153,7 @@ def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: A
 
 
 def _texts(corpus: HubCorpus, rows: Any) -> Iterator[str]:
-    """Yields the texts of the rows in use, from the first one."""
+    """Yields the text of each row, from the first row up to `max_documents`."""
     for number, row in enumerate(islice(rows, corpus.max_documents), start=1):
         text = row_text(row, corpus.text_field, f"{corpus.dataset}: row {number}")
         if text is not None:
@@ -179,7 +180,7 @@ def _rows(corpus: HubCorpus, commit: str) -> tuple[Any, bool]:
 
     offline = bool(datasets.config.HF_HUB_OFFLINE)
     if not offline:
-        _commit(corpus.dataset, commit)  # fails at once where `datasets` would try again for half a minute
+        _commit(corpus.dataset, commit)  # fails immediately, whereas `datasets` would retry for half a minute
     builder = datasets.load_dataset_builder(corpus.dataset, corpus.subset, revision=commit)
     if builder.hash != commit:  # without a connection `datasets` takes the newest copy it has, of any commit
         message = f"the copy on this machine is not of commit {commit[:12]}"
@@ -196,7 +197,7 @@ def _unusable(corpus: HubCorpus, error: Exception) -> BadInput:
 
 
 def unusable(error: Exception, where: str, revision: str | None, key: str, hint: str) -> BadInput:
-    """Returns the message for any error of the hub's client, an Unreachable where there is no connection."""
+    """Converts any error of the hub's client to a BadInput, or to an Unreachable if there is no connection."""
     names = _class_names(error)
     # This is a kind of RepositoryNotFoundError, and the libraries wrap it in errors of their own.
     if "GatedRepoError" in names | _class_names(error.__cause__):

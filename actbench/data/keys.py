@@ -13,15 +13,18 @@ def keyed_generator(*key: object) -> np.random.Generator:
 
 
 def keyed_generators(keys: Iterable[tuple[object, ...]]) -> Iterator[np.random.Generator]:
-    """Yields `keyed_generator(*key)` for each key, several times as fast. Each is valid until the next is yielded."""
+    """Yields the equivalent of `keyed_generator(*key)` for each key, several times faster.
+
+    One generator object is reseeded, so each result is valid only until the next is yielded.
+    """
     generator = keyed_generator()
-    unused = dict(generator.bit_generator.state)
-    # NumPy reads a state number by number, which is faster from a list than from an array.
-    unused["state"]["counter"] = unused["state"]["counter"].tolist()
-    unused["buffer"] = unused["buffer"].tolist()
+    fresh_state = dict(generator.bit_generator.state)
+    # NumPy reads a state element by element, which is faster from a list than from an array.
+    fresh_state["state"]["counter"] = fresh_state["state"]["counter"].tolist()
+    fresh_state["buffer"] = fresh_state["buffer"].tolist()
     for key in keys:
-        unused["state"]["key"] = _philox_key(key)
-        generator.bit_generator.state = unused
+        fresh_state["state"]["key"] = _philox_key(key)
+        generator.bit_generator.state = fresh_state
         yield generator
 
 

@@ -45,8 +45,8 @@ def test_the_order_of_one_corpus_never_changes():
 
 
 def test_a_part_that_cannot_be_drawn_is_named():
-    assert "corpus.parts.1: its held-out text is shorter" in refusal(batches.without_repeats, [1000, 0], WEIGHTS)
-    assert "corpus.parts.1: its training text is shorter" in refusal(Mixed, [100, 0], WEIGHTS, 0)
+    assert "corpus.parts.1: its held-out data is shorter" in refusal(batches.without_repeats, [1000, 0], WEIGHTS)
+    assert "corpus.parts.1: its training data is shorter" in refusal(Mixed, [100, 0], WEIGHTS, 0)
     assert "corpus.parts.1: its weight is less than one in 4,096" in refusal(Mixed, LENGTHS, [0.9999, 0.0001], 0)
 
 
@@ -214,6 +214,6 @@ def test_too_little_held_out_text_gets_a_hint_that_helps(tiny_recipe, write):
     small = ("validation.fraction=0.02", "batch.length=200")
     fraction = re.search(r"raise validation.fraction to ([0-9.]+),", refusal(plan_run, recipe, *small))[1]
     assert len(plan_run(recipe, "batch.length=200", f"validation.fraction={fraction}").validation) > 0
-    assert "tokens: give more text, or lower batch.length" in refusal(plan_run, recipe, "batch.length=2000")
+    assert "tokens: use a larger corpus, or lower batch.length" in refusal(plan_run, recipe, "batch.length=2000")
     write(rows[0].replace("river", "wind"), "valid.jsonl")
     assert "(give a longer validation file" in refusal(plan_run, recipe, "corpus.files=['*.jsonl']")

@@ -144,7 +144,7 @@ def test_patterns_name_each_file_once_and_a_folder_the_texts_in_it():
     write_names(*texts, *(f"texts [2024]/{name}" for name in (*hidden, "README.md")))
     assert read("texts [2024]") == read("texts *") == read("texts [2024]/**/*.[tT]*") == texts
     assert read(texts[0]) == texts[:1] and read("plain") == ["plain/1"]
-    assert "1 of 3 files are skipped for their names, first texts [2024]/README.md" in said("texts [2024]")
+    assert "1 of 3 files are skipped because of their names, first texts [2024]/README.md" in said("texts [2024]")
 
 
 def test_numbers_are_text_and_empty_shards_pictures_and_metadata_are_skipped():
@@ -270,8 +270,8 @@ BAD = [
     ("a.jsonl.gz", b"not gzip at all", "a.jsonl.gz: cannot be read: Not a gzipped file"),
     ("a.jsonl.gz", GZIP[:12] + b"\xff\xff\xff\xff" + GZIP[16:], "a.jsonl.gz: cannot be read"),
     ("a.jsonl.zst", ZSTD[:-20], "a.jsonl.zst: cannot be read"),
-    ("a.parquet", b"PAR1 and no more", "a.parquet: not a whole parquet file"),
-    ("a.arrow", b"no arrow", "a.arrow: not a whole arrow file"),
+    ("a.parquet", b"PAR1 and no more", "a.parquet: not a complete parquet file"),
+    ("a.arrow", b"no arrow", "a.arrow: not a complete arrow file"),
 ]
 
 

@@ -224,7 +224,7 @@ def test_everything_that_decides_the_tokens_changes_the_hash():
 
 def test_a_corpus_that_cannot_be_packed_is_refused_and_leaves_no_tokens():
     assert "holds no text" in refusal(pack, corpus_of([" ", "\n"]))
-    assert "holds one short text" in refusal(pack, corpus_of(["twice", "twice"]))
+    assert "holds one short document" in refusal(pack, corpus_of(["twice", "twice"]))
     assert "documents hold no tokens" in refusal(pack, corpus_of(["\u200b", "\u200c"]), wordpiece("the"))
     assert not any(cache.root().rglob("train.bin"))
 

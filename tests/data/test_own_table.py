@@ -120,7 +120,7 @@ def test_columns_are_found_by_their_usual_names_or_given(tmp_path, header, keys,
         ("text,label", "ab", {"text": "label", "label": "label"}, "cannot be both"),
         ("text,label", ["a", "b", ""], {}, "a.csv:4: no label under label"),
         ("text,label", ["a", "b", "NaN"], {}, "a.csv:4: the label 'NaN' looks like a missing value"),
-        ("text,label", ["0.5", "?"], {}, "a.csv:3: the label '?' is no number"),
+        ("text,label", ["0.5", "?"], {}, "a.csv:3: the label '?' is not a number"),
         ("text,label", "ab", {"kind": "score"}, "a.csv:2: the score 'a' is not a number"),
         ("text,label", ["900", '"1,250"'], {"kind": "score"}, "a.csv:3: the comma in '1,250' may mark thousands"),
         ("text,label", ["1", '"2,5"', '"0,4"'], {}, "a.csv:3: the label '2,5' may be one number or several labels"),
@@ -137,7 +137,7 @@ def test_what_is_in_doubt_is_refused_with_its_line(tmp_path, header, labels, key
 def test_a_row_of_totals_and_a_second_header_are_no_examples_and_a_lone_class_needs_the_kind(tmp_path):
     path = write(tmp_path / "a.csv", "text,label", ["good", "bad"])
     content = path.read_text()
-    for row, message in ((",30", "a.csv:32: no text"), ("Text,Label", "a.csv:32: the names of the columns again")):
+    for row, message in ((",30", "a.csv:32: no text"), ("Text,Label", "a.csv:32: a repeated header row")):
         path.write_text(content + row)
         assert message in refusal(load, path)
     path.write_text(content + "fine,godo")

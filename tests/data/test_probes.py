@@ -117,7 +117,7 @@ def test_text_that_is_no_prose_is_left_out_and_too_little_is_refused():
     documents = ["\n\n".join([text, *lines]) for text in INVENTED]
     assert "noticeable" not in words(build_probes(documents)["probe_swap"].train)
     for documents in (("One short text.",), INVENTED[:5], (" ".join(INVENTED),)):
-        assert "too little held-out text for probe_swap" in refusal(build_probes, documents)
+        assert "too little held-out data for probe_swap" in refusal(build_probes, documents)
 
 
 def test_no_text_that_a_model_was_trained_on_is_used(monkeypatch, tiny_recipe):

@@ -103,8 +103,8 @@ def test_a_run_is_named_by_the_ids_wherever_they_are(recipe):
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        (bare(TRAIN)[:-1], "its 7,999 bytes are no whole number of uint16 token ids"),
-        (with_header(TRAIN)[:-2], "has 9,022 bytes, but the 4,000 token ids of its header make 9,024"),
+        (bare(TRAIN)[:-1], "its 7,999 bytes are not a whole number of uint16 token ids"),
+        (with_header(TRAIN)[:-2], "has 9,022 bytes, but the 4,000 token ids in its header need 9,024"),
         (with_header(TRAIN)[:100], "its 100 bytes end inside the header"),
         (with_header(TRAIN, version=2), "its header of token ids has version 2, expected 1"),
         (b"", "holds no token ids"),

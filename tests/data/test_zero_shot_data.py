@@ -170,7 +170,7 @@ def test_an_unknown_metric_is_not_taken_for_acc(tmp_path):
             write_task(tmp_path / name, REQUESTS[::2], primary_metric="logits_per_byte")
             load_requests(name, tmp_path, None)
     (warning,) = messages
-    assert "words counts with acc, not logits_per_byte" in warning
+    assert "words is scored by acc, not logits_per_byte" in warning
 
 
 def test_published_files():

@@ -1,1 +1,1 @@
-"""Where the text of a corpus comes from, and which of its documents are held out."""
+"""Reads the documents of a corpus, and splits them into training and held-out data."""

@@ -1,7 +1,7 @@
-"""The corpus `builtin`: English technical prose from Python's own documentation and that of the packages below.
+"""The corpus `builtin`: English technical prose from the documentation of Python and of the packages below.
 
-Nothing is downloaded. The text is extracted from the installed packages on first use and cached. Package upgrades do
-not change it, so finished runs are still found.
+Nothing is downloaded. The corpus is extracted from the installed packages on first use, and cached. Upgrading a package
+does not change the cached corpus, so finished runs can still be reused.
 """
 
 import contextlib
@@ -39,48 +39,49 @@ _OPTIONAL_MODULES = frozenset({"distutils", "ensurepip", "idlelib", "lib2to3", "
 
 
 def frozen_text() -> cache.Entry:
-    """Returns the cached text. Its facts include the `versions` of the packages it was extracted from.
+    """Returns the cache entry of the corpus. Its facts include the `versions` of the packages it was extracted from.
 
-    Raises RunFailed when the cache cannot be written.
+    Raises RunFailed if the cache cannot be written.
     """
     folder = cache.root() / ENTRY
     if entry := cache.open_entry(folder, verify=True):
         return entry
     entry = cache.fetch(folder, _build, "the builtin corpus")
-    log.info(f"the builtin corpus depends on the installed packages: copy {folder} to train on the same text elsewhere")
+    log.info(f"the builtin corpus depends on the installed packages: copy {folder} to train on the same data elsewhere")
     return entry
 
 
 def can_be_rebuilt() -> bool:
-    """Returns whether the installed packages give the text that is in the cache."""
+    """Returns whether the installed packages would reproduce the cached corpus."""
     entry = cache.open_entry(cache.root() / ENTRY)
     return entry is None or entry.facts["versions"] == versions()
 
 
 def how_to_restore(run: Run) -> str:
-    """Says how to get back the built-in text that the run was trained on."""
+    """Returns a hint on how to restore the version of the built-in corpus that the run was trained on."""
     data: Mapping[str, Any] = run.info["data"]
     cached_versions = frozen_text().facts["versions"]
     needed = []
     for name, version in data.get("corpus", {}).get("versions", {}).items():
         if version != cached_versions.get(name):
             needed.append(f"{name} {version}" if version else f"no {name}")
-    advice = f"to get the old text, replace {cache.root() / ENTRY} with that folder of the old cache"
+    advice = f"to get the old corpus, replace {cache.root() / ENTRY} with that folder of the old cache"
     if needed:
         advice += f", or remove it and run with {', '.join(needed)}"
     return advice
 
 
 def cached_documents() -> Iterator[str]:
-    """Yields the documents of the cached text. Raises RunFailed when the cache cannot be written."""
+    """Yields the documents of the cached corpus. Raises RunFailed if the cache cannot be written."""
     with (frozen_text().folder / FILE).open(encoding="utf-8") as lines:
         yield from map(json.loads, lines)
 
 
 def _build(folder: Path, _: Path) -> dict[str, Any]:
-    """Extracts the text, or copies what an earlier release of actbench has cached.
+    """Extracts the corpus, or copies the corpus that an earlier release of actbench has cached.
 
-    That release cached one text per set of versions. The one matching the installed versions wins, else the newest.
+    That release cached one corpus per set of package versions. The entry that matches the installed versions is
+    preferred, and otherwise the newest.
     """
     folders = [path for path in cache.folders().values() if path.parent.name == "builtin"]
     opened = [cache.open_entry(path, verify=True) for path in folders]
@@ -103,11 +104,11 @@ def _preference(entry: cache.Entry) -> tuple[bool, float]:
 
 
 def versions() -> dict[str, str | None]:
-    """Returns the versions that the extracted text depends on: the filter's, Python's and each installed package's."""
+    """Returns the versions that the corpus depends on: of the prose filter, Python and each installed package."""
     numbers: dict[str, str | None] = {"filter": str(FILTER_VERSION), "python": platform.python_version()}
     for name in DISTRIBUTIONS:
         package = _distribution(name)
-        # A package that does not list its files gives no text.
+        # A package that does not list its files contributes no documents.
         numbers[name] = package.version if package and package.read_text("RECORD") else None
     return numbers
 
@@ -123,7 +124,7 @@ def documents() -> Iterator[str]:
     """Extracts the documents from the installed packages, which takes about ten seconds of one core.
 
     A document is a page of the language reference, or a module's prose. Its paragraphs are separated by an empty line,
-    and no paragraph comes twice.
+    and no paragraph occurs twice.
     """
     seen: set[str] = set()
     for texts in _pages():
@@ -139,7 +140,7 @@ def documents() -> Iterator[str]:
 
 
 def _pages() -> Iterator[Iterable[str]]:
-    """Yields the texts of each page of the reference and of each module, which are yet to be filtered."""
+    """Yields the unfiltered strings of each page of the language reference, and of each module."""
     from pydoc_data.topics import topics
 
     yield from ([topics[name]] for name in sorted(topics))

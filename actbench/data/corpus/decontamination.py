@@ -1,4 +1,4 @@
-"""Removes from a corpus' training documents the text that is also held out. The held-out documents stay whole."""
+"""Removes copies of held-out data from a corpus' training documents. The held-out documents are unchanged."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -12,24 +12,24 @@ from actbench.data.held_out import Documents, HeldOutText
 from actbench.errors import BadInput, Problem
 from actbench.messages import NOTICE, log
 
-MIN_KEPT_SHARE = 0.1  # of a part's training text. With less, the two splits are the same text
+MIN_KEPT_SHARE = 0.1  # of a part's training data. If less is left, the two splits are essentially the same
 
 
 def decontaminated(parts: list[ShardedCorpus]) -> list[ShardedCorpus] | None:
-    """Returns the parts, read but not tokenised, without held-out text in training; None if they have none there.
+    """Returns the parts with all held-out passages removed from their training data; None if no removal is needed.
 
-    Raises BadInput if little else is left.
+    The returned parts are read, but not tokenised. Raises BadInput if too little training data is left.
     """
     held_out = HeldOutText(_documents(parts, held_out=True))
     is_random_split = not any(part.source.held_out for part in parts)
     share = held_out.search(_documents(parts, held_out=False), ignore_boilerplate=is_random_split)
-    # Within one corpus, equal documents get the same split. Between validation files or parts, nothing ensures that.
+    # Within one corpus, equal documents get the same split. Validation files and mixtures lack that guarantee.
     has_copies = held_out.n_copied_documents > 0 and (len(parts) > 1 or not is_random_split)
     if share <= TOLERATED_SHARE and not has_copies:
         return None
 
-    finding = f"{share:.1%} of the held-out text is in the training text too"
-    hint = "remove the copies, or put other text into a file valid.txt beside train.txt"
+    finding = f"{share:.1%} of the held-out data is in the training data too"
+    hint = "remove the copies, or put different data into a file valid.txt beside train.txt"
     cleaned = [_without(held_out, part) for part in parts]
     for before, after in zip(parts, cleaned, strict=True):
         if after.training_bytes < MIN_KEPT_SHARE * before.training_bytes:
@@ -45,7 +45,7 @@ def _documents(parts: list[ShardedCorpus], *, held_out: bool) -> Documents:
 
 
 def _without(held_out: HeldOutText, part: ShardedCorpus) -> ShardedCorpus:
-    """Returns a corpus of the part's documents in use, each in the split that it has there."""
+    """Returns a copy of the part without the held-out passages. Each document stays in the same split."""
 
     def documents(position: int | None) -> Iterator[Document]:
         training = held_out.removed_from(partial(part.texts_of_split, held_out=False))

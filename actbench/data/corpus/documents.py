@@ -26,21 +26,21 @@ from actbench.messages import log
 
 BLOCK = 1 << 20  # characters that are read at a time
 LONG_LINE = 1 << 20  # characters that are read beyond a block, to reach the end of its last line
-MAX_WORD = 4_000_000  # characters; a tokenizer needs a word in memory, a hundred times over
+MAX_WORD = 4_000_000  # characters; a tokenizer needs about a hundred times a word's size in memory
 WORD_ENDS = " \t\r\n\u3000\u3001\u3002\uff01\uff0c\uff1f"  # the last are Chinese and Japanese punctuation
 
 _UTF_16 = re.compile(r"(?:[^\0]\0){64}")  # ASCII text in UTF-16, read as UTF-8
 
 
 def unix_lines(blocks: Iterable[str]) -> Iterator[str]:
-    """Yields the same text with lines ended by `\\n`."""
+    """Yields the blocks with all line endings converted to `\\n`."""
     lines = io.IncrementalNewlineDecoder(None, translate=True)
     yield from map(lines.decode, blocks)
     yield lines.decode("", final=True)
 
 
 def open_source(corpus: PlainCorpus, marks: Sequence[str] = ()) -> Source:
-    """Opens a corpus that is not a mixture, whose documents end at `marks`. Raises BadInput when it cannot be found."""
+    """Opens a corpus that is not a mixture. Its documents are split at `marks`. Raises BadInput if it is not found."""
     if reads_end_literally(corpus):
         marks = ()
     if isinstance(corpus, FilesCorpus):
@@ -61,13 +61,13 @@ def files_source(
 ) -> Source:
     """Opens text files. `validation_first` puts the validation files first, for a reader that stops early.
 
-    Raises BadInput for all patterns without a file, or the first unreadable file.
+    Raises BadInput, listing every pattern that matches no file, or naming the first unreadable file.
     """
     paths = expand(patterns)
     hold_ids = all_or_no_token_files(paths)
     paths = without_copies(paths)
     if joined := set(joined_files(paths)):
-        log.info(f"{min(joined)} is skipped: by its name, it joins two splits that are beside it")
+        log.info(f"{min(joined)} is skipped: its name suggests that it joins two splits in the same folder")
         paths = [path for path in paths if path not in joined]
     if validation_first:
         for_validation = {paths[number] for number in validation_files(paths)}
@@ -75,7 +75,7 @@ def files_source(
     held_out = validation_files(paths)
     hashes = {path: file_sha256(path) for path in paths}
     kinds = {path: file_kind(path) for path in paths}
-    _check_lists_are_meant(kinds, patterns)
+    _reject_ambiguous_lists(kinds, patterns)
 
     def documents(position: Any) -> Iterator[Document]:
         first, n_read = position or (0, 0)  # a file's number, and how many of its documents have been read
@@ -87,30 +87,30 @@ def files_source(
             n_read = 0
 
     name = str(paths[0]) if len(paths) == 1 else f"{paths[0]} and {len(paths) - 1} more"
-    contents = [[kinds[path], hashes[path]] for path in paths]  # without names: moved files are still the same text
+    contents = [[kinds[path], hashes[path]] for path in paths]  # no names, so moving a file keeps the cache key
     key = {"source": "files", "files": contents, "field": text_field}
     listed = [{"path": str(path), "sha256": hashes[path]} for path in paths]
     facts = {"source": "files", "files": listed, "text_field": text_field}
     return Source(name, key, facts, documents, held_out, marks, token_files=paths if hold_ids else ())
 
 
-def _check_lists_are_meant(kinds: dict[Path, str], patterns: list[str]) -> None:
-    """Raises BadInput for a JSON list of strings that came with a folder of other files: it may be their index."""
+def _reject_ambiguous_lists(kinds: dict[Path, str], patterns: list[str]) -> None:
+    """Raises BadInput for a JSON list of strings found in a folder of other files, because it may be their index."""
     lists = [path for path, kind in kinds.items() if kind.startswith(JSON) and begins_as_strings(path)]
     if len(lists) == len(kinds):
         return
     for path in lists:
         if not any(fnmatch(path.name, Path(pattern).name) for pattern in patterns):
             message = "is a list of strings, which may be documents or an index of the other files"
-            hint = "name it too to train on it, or name the others with a glob"
+            hint = "to train on it, list it explicitly; to skip it, select the other files with a glob"
             raise BadInput(Problem(message, str(path), "corpus.files", hint))
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0, marks: Sequence[str] = ()) -> Iterator[Iterable[str]]:
     """Yields documents after the first `skipped`: one per plain text file, or one per row with text in other formats.
 
-    Rows that are the lines of one text are one document. Each of `marks` ends a document too. Raises BadInput naming
-    the file, and the line where there are lines.
+    Rows that are consecutive lines of one text are joined into one document. Each of `marks` also ends a document.
+    Raises BadInput with the file name and, if the format has lines, the line number.
     """
     kind = file_kind(path)
     if kind == TOKEN_IDS:
@@ -131,7 +131,7 @@ def has_line_rows(path: Path, text_field: str) -> bool:
 
 def _row_texts(path: Path, text_field: str) -> Iterator[str]:
     is_json = file_kind(path).startswith(JSON)
-    if is_json and _is_empty(path):  # a shard of which a filter left nothing
+    if is_json and _is_empty(path):  # a shard whose rows were all filtered out
         return
     for row in json_rows(path, text_field) if is_json else read_rows(path, only=text_field):
         text = row_text(row, text_field, row.where)
@@ -153,7 +153,7 @@ def _is_empty(path: Path) -> bool:
 
 
 def _blocks(path: Path) -> Iterator[str]:
-    """Yields a text in blocks that end with a line or, where that is very long, with a word."""
+    """Yields a text file in blocks that end at a line boundary or, within a very long line, at a word boundary."""
     line = 1
     unfinished = ""  # the beginning of a word
     n_blank = 0  # characters since the last block with a word
@@ -170,7 +170,7 @@ def _blocks(path: Path) -> Iterator[str]:
             line += block.count("\n")
             n_blank = n_blank + len(block) if block.isspace() else 0
             if max(len(unfinished), n_blank) > MAX_WORD:
-                raise _endless_word(f"{path}:{line}")
+                raise _word_too_long(f"{path}:{line}")
             yield block
     if unfinished:
         yield unfinished
@@ -182,13 +182,13 @@ def _after_last_word(text: str) -> int:
 
 
 def _check_words(text: str, where: str) -> None:
-    """Raises BadInput if one of the text's stretches of MAX_WORD characters is a single word, or has none."""
+    """Raises BadInput if a span of MAX_WORD characters in the text is a single word, or is all white space."""
     for end in range(MAX_WORD, len(text), MAX_WORD):
         stretch = text[end - MAX_WORD : end]
         if stretch.isspace() or not _after_last_word(stretch):
-            raise _endless_word(where)
+            raise _word_too_long(where)
 
 
-def _endless_word(where: str) -> BadInput:
+def _word_too_long(where: str) -> BadInput:
     message = f"more than {MAX_WORD:,} characters are one word, or all white space: a tokenizer cannot split them"
     return BadInput(Problem(message, where, hint="break the text into lines"))

@@ -1,7 +1,7 @@
-"""Splits texts at the end-of-text token where it is written out, as between the stories of TinyStories.
+"""Splits text into documents at literal end-of-text tokens, such as those between the stories of TinyStories.
 
-The marks are those of `tokenizer.end_marks`. White space around a mark stays, so that the documents, each followed by
-the token, have the tokens that `transformers` gives the whole text.
+The strings to split at ("marks") come from `tokenizer.end_marks`. White space around a mark is kept. The documents,
+each followed by the end-of-text token, then have the same tokens that `transformers` gives for the unsplit text.
 """
 
 import re
@@ -11,7 +11,7 @@ from operator import itemgetter
 
 
 def has_mark(text: str, marks: Sequence[str]) -> bool:
-    """Returns whether the text has one of the marks."""
+    """Returns whether the text contains any of the marks."""
     return any(mark in text for mark in marks)
 
 
@@ -23,13 +23,13 @@ def split_text(text: str, marks: Sequence[str]) -> list[str]:
 
 
 def split_blocks(blocks: Iterable[str], marks: Sequence[str]) -> Iterator[Iterator[str]]:
-    """Like `split_text` for a text in blocks of whole words: yields each document as blocks, without holding it."""
+    """A streaming `split_text`: takes blocks that end at word boundaries, and yields each document as blocks."""
     for _, pieces in groupby(_numbered_pieces(blocks, marks), key=itemgetter(0)):
         yield map(itemgetter(1), pieces)
 
 
 def _numbered_pieces(blocks: Iterable[str], marks: Sequence[str]) -> Iterator[tuple[int, str]]:
-    """Yields the text between the marks, each piece with the number of its document."""
+    """Yields the strings between the marks, each with the index of its document."""
     document = 0
     yield document, ""  # a text without blocks is a document too
     for block in blocks:

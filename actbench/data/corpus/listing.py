@@ -1,4 +1,4 @@
-"""Lists the files of a corpus: those that its paths, folders and globs name, without copies of one another."""
+"""Expands the paths, folders and globs of a corpus into a list of files, without duplicates."""
 
 import glob
 import hashlib
@@ -24,7 +24,7 @@ _TEXT_ENDINGS = tuple(extension + suffix for extension, suffix in product(EXTENS
 
 
 def file_kind(path: Path) -> str:
-    """Returns TOKEN_IDS, or the kind of a file of text, such as ".jsonl.gz". JSON is JSON under any name."""
+    """Returns TOKEN_IDS, or the format of a text file, such as ".jsonl.gz". JSON is also detected by its content."""
     if is_token_file(path):
         return TOKEN_IDS
     kind = kind_of(path)
@@ -40,9 +40,10 @@ def file_sha256(path: Path) -> str:
 
 
 def expand(patterns: list[str]) -> list[Path]:
-    """Returns the files that paths, folders and globs (`**` descends) name: sorted, each once.
+    """Returns the files that the paths, folders and globs name, sorted and without duplicates. `**` is recursive.
 
-    A glob that matches files takes no folders, and warns of those. Raises BadInput for all patterns without a file.
+    If a glob matches both files and folders, only the files are used. Raises BadInput if that would skip a folder that
+    is not empty, and for every pattern that matches no file.
     """
     by_real_path: dict[Path, Path] = {}
     skipped_folders: list[Path] = []
@@ -63,7 +64,7 @@ def expand(patterns: list[str]) -> list[Path]:
             continue
         if not files:
             problems.append(_no_match(path, pattern, suggest=len(problems) < MAX_FILE_PROBLEMS))
-        # Of several links to one file, an earlier pattern's counts, and within a pattern the last.
+        # If several paths link to one file, the earliest pattern wins, and within that pattern the last path.
         of_pattern = {file.resolve(): file for file in files}
         by_real_path = of_pattern | by_real_path
     if problems:
@@ -73,7 +74,7 @@ def expand(patterns: list[str]) -> list[Path]:
 
 
 def _matches(path: Path) -> list[Path]:
-    """Returns the files and folders that a path or a glob names. Brackets in a part that exists are literal."""
+    """Returns the files and folders that a path or glob names. Brackets in an existing path component are literal."""
     root = next(part for part in (path, *path.parents) if part.exists())
     if root == path:
         return [path]
@@ -95,11 +96,15 @@ def _check_no_folder_is_left_out(skipped: Iterable[Path], files: Iterable[Path])
 
 
 def _files_in(folder: Path) -> list[Path]:
-    """Lists a folder's texts: those with known extensions, else token files, else all but pictures and metadata."""
+    """Lists the corpus files in a folder, recursively.
+
+    These are the files with known text extensions. If there are none, they are the token files, or else all files
+    except images and metadata.
+    """
     files = list(_walk(folder, (folder.resolve(),)))
     if any(path.name == "dataset_info.json" for path in files):
         files = [path for path in files if not _DATASETS_SIDECARS.fullmatch(path.name)]
-    # Dolma lists the documents of part-0.npy in part-0.csv.gz, which is no text to train on.
+    # Dolma lists the documents of part-0.npy in part-0.csv.gz, which is not training data.
     indexes = {path.with_suffix(".csv.gz") for path in files if path.match("part-*.npy")}
     candidates = [path for path in files if not _NO_TEXT.fullmatch(path.name) and path not in indexes]
     chosen = [path for path in candidates if path.name.lower().endswith(_TEXT_ENDINGS)]
@@ -110,9 +115,9 @@ def _files_in(folder: Path) -> list[Path]:
         count = f"{len(skipped):,} of {len(files):,} files"
         texts = skipped.intersection(candidates)
         if len(texts) > len(chosen) and _n_bytes(texts) > _n_bytes(chosen):
-            message = f"{count} have no known extension, as {min(texts).name}"
+            message = f"{count} have no known extension, such as {min(texts).name}"
             raise BadInput(Problem(message, str(folder), "corpus.files", "name the files to read with a glob"))
-        log.info(f"{folder}: {count} are skipped for their names, first {min(skipped)}")
+        log.info(f"{folder}: {count} are skipped because of their names, first {min(skipped)}")
     return chosen
 
 
@@ -152,12 +157,12 @@ def without_copies(paths: list[Path]) -> list[Path]:
     by_name: dict[Path, list[Path]] = {}
     kept = []
     for path in paths:
-        namesakes = by_name.setdefault(_uncompressed_name(path), [])
-        originals = [other for other in namesakes if _text_hash(other) == _text_hash(path)]
+        same_name = by_name.setdefault(_uncompressed_name(path), [])
+        originals = [other for other in same_name if _text_hash(other) == _text_hash(path)]
         if originals:
             log.info(f"{path} is a compressed copy of {originals[0]}: the text is read once")
         else:
-            namesakes.append(path)
+            same_name.append(path)
             kept.append(path)
     return kept
 
@@ -168,7 +173,7 @@ def _uncompressed_name(path: Path) -> Path:
 
 
 def _text_hash(path: Path) -> str:
-    """Hashes a file's text, whatever its compression and line ends. A binary file's bytes count."""
+    """Hashes a file's text, ignoring compression and line endings. A binary file is hashed by its bytes."""
     if file_kind(path).startswith((*COLUMNS, TOKEN_IDS)):
         return file_sha256(path)
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-FILTER_VERSION = 1  # raise with every change that alters the built-in text
+FILTER_VERSION = 1  # increment with every change that alters the built-in corpus
 MIN_PARAGRAPH = 50  # characters
 
 # Comment blocks and docstrings start a line. Other comments and strings are matched so that a quote in a comment and a
@@ -146,7 +146,7 @@ def _without_markup(paragraph: str) -> str:
 
 
 def _is_prose(paragraph: str) -> bool:
-    """Returns whether a line reads as English sentences: long enough, ended, mostly plain words, few symbols."""
+    """Returns whether a paragraph looks like English prose: long enough, punctuated, mostly words, and few symbols."""
     words = paragraph.split()
     return (  # cheapest checks first: most lines fail at the function words
         len(paragraph) >= MIN_PARAGRAPH

@@ -1,8 +1,8 @@
-"""A corpus on disk while it is packed: a stream of documents, stored in shards of some megabytes of text.
+"""Stores a corpus on disk while it is being packed, as a stream of documents in shards of several megabytes.
 
-A shard is a few files that share a number: .json, .text and .index; once tokenised also .tokens and .counts. Each group
-is sealed with its hashes, so a stopped command resumes after the last complete, undamaged shard. A document is
-read as blocks, so a long one is never in memory as a whole.
+A shard is a set of files with the same number: .json, .text and .index, plus .tokens and .counts once it is tokenised.
+Each set has a checksum, so an interrupted command resumes after the last complete, undamaged shard. Documents are
+streamed in blocks, so a long document is never fully in memory.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from actbench.store.atomic import write_bytes, write_json
 
 SHARD_BYTES = 16 << 20  # a shard ends with the document that reaches this much text
 TOKENIZER_BYTES = 64 << 20  # a tokenizer is trained on about this much text
-# Under `max_tokens`, a document is read up to the larger of two limits. The first leaves nearly every book whole.
+# With `max_tokens`, a document is truncated at the larger of these two limits. Nearly every book is below the first.
 DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN = 4_000_000, 32
 PROGRESS_S = 10.0  # seconds between two messages
 
@@ -48,12 +48,13 @@ INDEX = np.dtype([("bytes", "<u8"), ("characters", "<u8"), ("rank", "<f8")])  # 
 
 @dataclass
 class ShardedCorpus:
-    """A corpus, or one part of a mixture, with its division into training and held-out documents.
+    """A corpus, or one part of a mixture, with its split into training and held-out documents.
 
     key: its section in the recipe, for messages.
-    weight: its share of a mixture's tokens.
-    fraction: of its text, to hold out: the documents with a rank below `threshold`.
-    index: the sizes and ranks (documents,) of the documents in use, with which the shards begin.
+    weight: its fraction of a mixture's tokens.
+    fraction: the fraction of its data to hold out. Documents with a rank below `threshold` are held out.
+    index: the sizes and ranks of the documents in use, shape (documents,). The shards may hold further documents after
+        these.
     """
 
     source: Source
@@ -71,17 +72,17 @@ class ShardedCorpus:
 
     @property
     def held_out(self) -> np.ndarray:
-        """Whether each document (documents,) is held out."""
+        """A boolean mask of the held-out documents, shape (documents,)."""
         return self.index["rank"] < self.threshold
 
     @property
     def held_out_share(self) -> float:
-        """The share of the bytes that are held out."""
+        """The fraction of the bytes that are held out."""
         return float(self.index["bytes"][self.held_out].sum() / self.index["bytes"].sum())
 
     @property
     def training_bytes(self) -> int:
-        """The size of the training documents in UTF-8."""
+        """The size of the training documents, in bytes of UTF-8."""
         return int(self.index["bytes"][~self.held_out].sum())
 
     @property
@@ -91,14 +92,14 @@ class ShardedCorpus:
 
     @property
     def is_split_well(self) -> bool:
-        """Whether the held-out text is about the fraction, or is the user's own validation files."""
+        """Whether the held-out data is close to the requested fraction, or comes from the user's validation files."""
         return bool(self.source.held_out) or split.is_near(self.held_out_share, self.fraction)
 
     def read(self, tokenizer: Tokenizer | None = None) -> None:
-        """Reads the documents into shards, and tokenises them if there is a tokenizer.
+        """Reads the documents into shards, and tokenises them if a tokenizer is given.
 
-        With `max_tokens`, stops after the document that completes the training tokens; without a tokenizer, after the
-        shard that completes the text on which one is trained.
+        With `max_tokens`, reading stops after the document that reaches that many training tokens. Without a tokenizer,
+        tokens cannot be counted, so it stops after the shard that provides enough data to train the tokenizer.
         """
         missing = math.inf  # tokens, or bytes without a tokenizer
         if self.max_tokens:
@@ -122,7 +123,7 @@ class ShardedCorpus:
         self.index = np.concatenate(indices)
 
     def _shards_with_progress(self, tokenizer: Tokenizer | None) -> Iterator[Shard]:
-        """Yields the shards, tokenised if there is a tokenizer, and says now and then how much text that was."""
+        """Yields the shards, tokenised if a tokenizer is given, and logs the progress periodically."""
         shards = self._shards()
         if tokenizer:
             shards = _tokenise(shards, tokenizer, self.jobs)
@@ -149,14 +150,14 @@ class ShardedCorpus:
         return _read_shards(numbered(cut_texts), self.folder / f"cut-{self.cut_size}")
 
     def _documents(self, position: Any) -> Iterator[Document]:
-        """The source's documents. With `max_tokens`, only the beginning of a huge one, which has more than enough."""
+        """Yields the source's documents. With `max_tokens`, truncates a document that is far longer than needed."""
         for document in self.source.documents(position):
             if self.max_tokens and not document.held_out:
                 limit = max(self.document_characters or DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN * self.max_tokens)
-                document = document._replace(blocks=self._beginning(document.blocks, limit))
+                document = document._replace(blocks=self._truncated(document.blocks, limit))
             yield document
 
-    def _beginning(self, blocks: Iterable[str], limit: int) -> Iterator[str]:
+    def _truncated(self, blocks: Iterable[str], limit: int) -> Iterator[str]:
         n_read = 0
         for block in blocks:
             if n_read >= limit:
@@ -167,9 +168,9 @@ class ShardedCorpus:
             yield block
 
     def hold_out(self, tokenizer: Tokenizer | None = None) -> None:
-        """Reads the documents and holds out the fraction of their text; cuts long ones where that is impossible.
+        """Reads the documents, and holds out `fraction` of the data. Cuts long documents into chunks if necessary.
 
-        Raises BadInput when either split would be empty.
+        Raises BadInput if either split would be empty.
         """
         self.read(tokenizer)
         ranks = self.index["rank"]
@@ -178,7 +179,7 @@ class ShardedCorpus:
         if not len(ranks):
             raise BadInput(Problem("holds no text", name, self.key))
         self.threshold = split.default_threshold(ranks, self.fraction)
-        # `max_tokens` were counted with the fraction as threshold, which whole documents must keep then.
+        # `max_tokens` was counted with `fraction` as the threshold, so that is fixed unless the documents are cut.
         may_move = (self.max_tokens is None or self.cut_size > 0) and ranks.min() < ranks.max() < 1
         if may_move and not split.is_near(self.held_out_share, self.fraction):
             self.threshold = split.nearest_threshold(ranks, sizes, self.fraction)
@@ -190,11 +191,11 @@ class ShardedCorpus:
             self.cut_size = cut_size
             self.hold_out(tokenizer)
         elif self.held_out.all():
-            message = "holds one short text; training and validation need different ones"
-            raise BadInput(Problem(message, name, self.key, "give more text"))
+            message = "holds one short document; training and validation need different ones"
+            raise BadInput(Problem(message, name, self.key, "use a larger corpus"))
 
     def _check_validation_files(self) -> None:
-        """Says which files are held out for their names. Raises BadInput if either split has no text."""
+        """Logs which files are held out because of their names. Raises BadInput if either split is empty."""
         if self.threshold > 1 or self.held_out.all():
             message = "the files named for training, or those named for validation, hold no text"
             raise BadInput(Problem(message, self.source.name, self.key))
@@ -204,11 +205,11 @@ class ShardedCorpus:
         log.log(NOTICE, f"{self.source.name}: the files named for validation are held out ({', '.join(files)})")
 
     def check_split(self) -> None:
-        """Warns of a held-out share that is far from the fraction. Raises BadInput when nothing is held out."""
+        """Warns if the held-out fraction is far from the requested one. Raises BadInput if nothing is held out."""
         share = self.held_out_share
         name = self.source.name
         if not share:
-            message = f"of the documents of the first {self.max_tokens:,} training tokens, none is held out"
+            message = f"of the documents read for the first {self.max_tokens:,} training tokens, none is held out"
             hint = "give more tokens, a larger validation.fraction, or a tokenizer.file"
             raise BadInput(Problem(message, name, f"{self.key}.max_tokens", hint))
         if not self.is_split_well:
@@ -224,7 +225,7 @@ class ShardedCorpus:
         return compress(self.texts(), self.held_out == held_out)
 
     def write_tokens(self, file: BinaryIO, dtype: np.dtype, *, held_out: bool) -> dict[str, int]:
-        """Appends a split's tokens to a file; returns its documents, characters, UTF-8 bytes and tokens."""
+        """Appends a split's tokens to a file. Returns its numbers of documents, characters, UTF-8 bytes and tokens."""
         start = file.tell()
         chosen = self.held_out == held_out
         documents = chain.from_iterable(shard.tokens(dtype) for shard in self.shards)
@@ -238,7 +239,7 @@ class ShardedCorpus:
         }
 
     def text_sha256(self) -> str:
-        """Hashes all documents, each after its length."""
+        """Hashes all documents, each prefixed with its length."""
         digest = hashlib.sha256()
         for length, blocks in zip(self.index["bytes"], self.texts(), strict=False):
             digest.update(length.tobytes())
@@ -247,7 +248,7 @@ class ShardedCorpus:
         return digest.hexdigest()
 
     def split_sha256(self) -> str | None:
-        """Hashes which documents are held out; None where the hashes of their text and the fraction alone say so."""
+        """Hashes which documents are held out. Returns None if their hashes and `fraction` alone determine that."""
         hashes = self.index["rank"] % 1
         is_default = np.array_equal(self.held_out, hashes < split.default_threshold(hashes, self.fraction))
         return None if is_default else hashlib.sha256(self.held_out.tobytes()).hexdigest()
@@ -255,11 +256,11 @@ class ShardedCorpus:
 
 @dataclass(frozen=True)
 class Shard:
-    """Consecutive documents; `path` is that of the shard's .json, and `empty` counts the documents that were blank."""
+    """A shard of consecutive documents. `path` is its .json file, and `empty` counts the blank documents skipped."""
 
     path: Path
     empty: int
-    tokenizer: str = ""  # a hash, which keeps the files of two tokenizers apart
+    tokenizer: str = ""  # the tokenizer's hash, so that different tokenizers write different files
 
     def _token_file(self, extension: str) -> Path:
         return self.path.with_suffix(f".{self.tokenizer}.{extension}")
@@ -283,7 +284,7 @@ class Shard:
             yield from _documents(file.read, self.token_counts() * dtype.itemsize)
 
     def tokenise(self, encoder: Encoder) -> Shard:
-        """Writes the tokens, unless they are on disk."""
+        """Writes the shard's tokens, unless they are already on disk."""
         tokens_file = self._token_file("tokens")
         counts_file = self._token_file("counts")
         if not cache.checksum_matches(tokens_file, counts_file):
@@ -307,7 +308,7 @@ def _documents(read: Callable[[int], AnyStr], lengths: np.ndarray) -> Iterator[I
 
 
 def _read_shards(documents: Documents, folder: Path) -> Iterator[Shard]:
-    """Yields all documents in shards; writes them from the first one that is missing or damaged."""
+    """Yields the shards of all documents. Reuses the shards on disk up to the first that is missing or damaged."""
     folder.mkdir(parents=True, exist_ok=True)
     position = None
     unread = None  # the source's documents, once a shard had to be written; all later shards are written too
@@ -326,7 +327,7 @@ def _read_shards(documents: Documents, folder: Path) -> Iterator[Shard]:
 
 
 def _write_shard(documents: Iterator[Document], path: Path) -> dict[str, Any]:
-    """Writes the next documents; returns the number of blank ones and the position to resume at, None at the end."""
+    """Writes the next shard. Returns the number of blank documents, and the position to resume at (None at the end)."""
     index = []
     empty = 0
     position = None
@@ -352,7 +353,7 @@ def _write_shard(documents: Iterator[Document], path: Path) -> dict[str, Any]:
 
 
 def _tokenise(shards: Iterable[Shard], tokenizer: Tokenizer, jobs: int) -> Iterator[Shard]:
-    """Yields the shards in order, each once one of `jobs` processes has tokenised it. Raises RunFailed if one dies."""
+    """Tokenises the shards in `jobs` processes, and yields them in order. Raises RunFailed if a process dies."""
     digest = split.text_hash(tokenizer.to_str().encode()).hexdigest()
     shards = (replace(shard, tokenizer=digest) for shard in shards)
     if jobs == 1:
@@ -370,12 +371,12 @@ def _tokenise(shards: Iterable[Shard], tokenizer: Tokenizer, jobs: int) -> Itera
         yield from (future.result() for future in pending)
     except BrokenProcessPool:
         hint = "it may have run out of memory: try fewer --jobs; the same command resumes from the finished shards"
-        raise RunFailed(f"a tokeniser process was killed ({hint})") from None
+        raise RunFailed(f"a tokenizer process was killed ({hint})") from None
     finally:
         pool.shutdown(cancel_futures=True)
 
 
-_encoder: Encoder  # of a worker process
+_encoder: Encoder  # set in each worker process
 
 
 def _start_worker(tokenizer: str) -> None:
@@ -387,7 +388,7 @@ def _start_worker(tokenizer: str) -> None:
 
 
 def _exit_with_parent() -> None:
-    """Ends this process when its parent ends, even if that was killed."""
+    """Exits this process when its parent exits, even if the parent was killed."""
     parent = multiprocessing.parent_process()
     assert parent is not None
     parent.join()

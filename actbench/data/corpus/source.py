@@ -1,6 +1,6 @@
-"""`Source`, the one interface to text files, the built-in text and data sets of the hub, and its `Document`s.
+"""`Source`, the common interface to text files, the built-in corpus and hub datasets, and its `Document`s.
 
-A source's cache key is known before its documents are read, so text that is already packed is not read again.
+A source's cache key is known before its documents are read, so a corpus that is already packed is not read again.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -16,10 +16,11 @@ from actbench.errors import BadInput, Problem, nearest
 
 
 class Document(NamedTuple):
-    """A document's text in blocks, so that a long one need not be in memory as a whole.
+    """A document, streamed in blocks so that a long one need not fit in memory.
 
-    `position` is JSON data with which the source resumes after the document, or a function that returns it; None
-    where it cannot. `held_out` says whether its file is for validation; None: a hash of the text decides.
+    position: JSON data from which the source can resume after this document, or a function that returns such data. None
+        if the source cannot resume here.
+    held_out: whether the document is from a validation file. None means that a hash of its text decides.
     """
 
     blocks: Iterable[str]
@@ -35,12 +36,12 @@ class Source:
     """A corpus that can be read.
 
     name: for messages.
-    key: JSON data; equal keys mean equal texts in equal order.
+    key: JSON data; sources with equal keys have the same documents in the same order.
     facts: JSON data for the manifest.
-    documents: yields the documents from the first one (None) or after a document's position; raises BadInput.
+    documents: yields the documents after the given position, or all of them for None. May raise BadInput.
     held_out: for text files, the indices of the validation files.
     marks: the strings at which the texts are split into documents.
-    token_files: its files, if they hold token ids. It has no documents then.
+    token_files: the files, if they hold token ids. Such a source has no documents.
     """
 
     name: str
@@ -52,23 +53,23 @@ class Source:
     token_files: Sequence[Path] = ()
 
     def has_carriage_returns(self) -> bool:
-        """Returns whether lines end in anything but `\\n`; reads the text once."""
+        """Returns whether any line ends in something other than `\\n`. Cached, because it reads the corpus."""
         answers = ("\r" in block for block in self._blocks())
         return _cached_any([self.key, "returns"], answers)
 
     def has_marks(self, marks: Sequence[str]) -> bool:
-        """Returns whether a document has one of the end marks; reads the text once."""
+        """Returns whether any document contains one of the end marks. Cached, because it reads the corpus."""
         answers = (has_mark(block, marks) for block in self._blocks())
         return _cached_any([self.key, "marks", marks], answers)
 
     def has_blank_documents(self) -> bool:
-        """Returns whether a document is empty or all white space; reads the text once."""
+        """Returns whether any document is empty or all white space. Cached, because it reads the corpus."""
         answers = (unless_blank(document.blocks) is None for document in self.documents(None))
         return _cached_any([self.key, "blank"], answers)
 
     @property
     def paths(self) -> list[Path]:
-        """Its files, if it has any."""
+        """The source's files; empty if it is not read from files."""
         return [Path(file["path"]) for file in self.facts.get("files", ())]
 
     def _blocks(self) -> Iterator[str]:
@@ -77,7 +78,7 @@ class Source:
 
 
 def _cached_any(key: Any, answers: Iterable[bool]) -> bool:
-    """Returns `any(answers)`. They are not computed if the cache has the result for this key."""
+    """Returns `any(answers)`, cached on disk by `key`. On a cache hit, `answers` is not consumed."""
     return cache.memoized(key, lambda: str(any(answers))) == "True"
 
 
@@ -93,7 +94,7 @@ def unless_blank(blocks: Iterable[str]) -> Iterator[str] | None:
 
 
 def numbered(read: Callable[[], Iterable[str]]) -> Documents:
-    """Returns the `documents` of a Source whose texts `read` yields; a document's position is its number."""
+    """Returns a `Source.documents` function for the strings that `read` yields. A document's position is its number."""
 
     def documents(position: int | None) -> Iterator[Document]:
         for number, text in islice(enumerate(read(), start=1), position, None):
@@ -103,7 +104,7 @@ def numbered(read: Callable[[], Iterable[str]]) -> Documents:
 
 
 def row_text(row: dict[str, Any], text_field: str, where: str) -> str | None:
-    """Returns a row's text, None for a null. Raises BadInput when it is missing, not text, or no valid Unicode."""
+    """Returns a row's text, or None for a null. Raises BadInput if it is missing, not text, or invalid Unicode."""
     if isinstance(row, Row) and row.fault:
         raise BadInput(Problem(row.fault, where))
     if text_field not in row and text_field.lower() in row:  # a table's columns are named in lower case

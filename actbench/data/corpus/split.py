@@ -1,8 +1,8 @@
-"""The rules that divide a corpus into training documents and held-out documents.
+"""The rules that split a corpus into training documents and held-out documents.
 
-Every document has a rank, and those below a threshold are held out. The rank is a hash of the text, so a document stays
-in its split whatever documents surround it. Files named like train.txt and valid.txt override the hash: see
-split_names.py.
+Every document has a rank, and documents with a rank below a threshold are held out. The rank is a hash of the
+document's text, so it does not depend on the other documents. File names like train.txt and valid.txt override the
+hash: see split_names.py.
 """
 
 import hashlib
@@ -12,7 +12,8 @@ from functools import partial
 
 import numpy as np
 
-TOLERANCE = 2  # the held-out share of the text is half to twice the fraction, and leaves half of the training text
+# The held-out fraction may miss the requested one by this factor, and the training data may shrink by this factor.
+TOLERANCE = 2
 
 text_hash = partial(hashlib.blake2b, digest_size=6, key=b"actbench split")
 
@@ -20,7 +21,7 @@ text_hash = partial(hashlib.blake2b, digest_size=6, key=b"actbench split")
 def rank(digest: hashlib.blake2b, held_out: bool | None = None) -> float:
     """Returns the rank for a `text_hash`, which is uniform in [0, 1).
 
-    Where files are named for validation, `held_out` moves the rank below 0 or above 1, out of reach of the threshold.
+    If the corpus has validation files, `held_out` moves the rank below 0 or above 1, so that it decides the split.
     """
     uniform = int.from_bytes(digest.digest(), "big") / 2**48
     if held_out is None:
@@ -34,7 +35,7 @@ def split_hash(text: str) -> float:
 
 
 def is_near(share: float, fraction: float) -> bool:
-    """Returns whether a held-out share of the text is close enough to the requested fraction."""
+    """Returns whether the actual held-out `share` is close enough to the requested `fraction`."""
     smallest_training_share = (1 - fraction) / TOLERANCE
     largest_share = min(fraction * TOLERANCE, 1 - smallest_training_share)
     return fraction / TOLERANCE <= share <= largest_share
@@ -48,7 +49,7 @@ def default_threshold(ranks: np.ndarray, fraction: float) -> float:
 
 
 def nearest_threshold(ranks: np.ndarray, sizes: np.ndarray, fraction: float) -> float:
-    """Returns the threshold that comes nearest to holding out the fraction of the text. The ranks must differ."""
+    """Returns the threshold that comes closest to holding out `fraction` of the bytes. Needs two distinct ranks."""
     distinct_ranks, positions = np.unique(ranks, return_inverse=True)
     size_by_rank = np.bincount(positions, sizes)
     shares = np.cumsum(size_by_rank)[:-1] / sizes.sum()  # without the last, which would hold out everything
@@ -61,12 +62,12 @@ def _just_above(rank: float) -> float:
 
 
 def cut_size(n_bytes: int, fraction: float) -> int:
-    """Returns the size to which long documents are cut, so that about eight of them are held out."""
+    """Returns the size of the chunks into which long documents are cut, so that about eight chunks are held out."""
     return int(np.clip(n_bytes * fraction / 8, 1 << 8, 1 << 20))
 
 
 def cut_document(blocks: Iterable[str], size: int) -> Iterator[str]:
-    """Cuts a document into texts of `size` to twice `size` characters. The last one may be shorter."""
+    """Cuts a document into chunks of `size` to twice `size` characters. The last chunk may be shorter."""
     text = ""
     for block in blocks:
         text += block
@@ -80,7 +81,7 @@ def cut_document(blocks: Iterable[str], size: int) -> Iterator[str]:
 
 
 def _best_cut(text: str, first: int, last: int) -> int:
-    """Returns the first end of a paragraph between two positions, else that of a line, else that of a word."""
+    """Returns the position after the first paragraph break in a range; failing that, after a newline or a space."""
     for separator in ("\n\n", "\n", " "):
         position = text.find(separator, first, last)
         if position >= 0:

@@ -1,13 +1,13 @@
-"""Finds the files of a corpus that are named for validation, such as wiki.valid.tokens beside wiki.train.tokens.
+"""Recognises a corpus' validation files by name, such as wiki.valid.tokens beside wiki.train.tokens.
 
-A word like "test" may also be part of a book's title. So each folder is judged on its own, and one of its entries (a
+A word like "test" may also be part of a book's title. So each folder is examined separately, and one of its entries (a
 file or a subfolder) is held out if
 
 1. its name mentions a split other than training,
-2. a matching name for training is beside it, and
-3. such names are common in the folder, or this one cannot be a title.
+2. the folder has a training entry with a matching name, and
+3. split names are common in the folder, or this name cannot be a title.
 
-Names only choose what is held out. Whether the other files repeat that text is checked by content: decontamination.py.
+Names only decide what is held out. decontamination.py checks by content whether the training files repeat that data.
 """
 
 import os
@@ -22,10 +22,10 @@ from actbench.data.file_formats import EXTENSIONS
 from actbench.errors import BadInput, Problem
 
 NAMED_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
-FEW = 8  # among at most this many entries, a name for validation is no title
-TRAINING = "tra"  # a split is known by its first three letters, which all spellings share
+FEW = 8  # with at most this many entries, a name that mentions validation is not taken for a title
+TRAINING = "tra"  # a split is identified by its first three letters, which all spellings share
 VALIDATION = ("val", "hel", "hol")
-BARE = ("", "")  # the `rest` of a name that is nothing but the split, as valid.txt is
+BARE = ("", "")  # the `rest` of a name that consists of the split alone, such as valid.txt
 
 _SPLIT_WORD = re.compile(
     r"(?<![a-z])(?:train|valid|val|dev|eval|(?:dev)?test|h[eo]ld[-_ ]?out)"
@@ -50,9 +50,9 @@ class Mention(NamedTuple):
 
 
 class Folder(NamedTuple):
-    """What the names of one folder's entries say."""
+    """The entries of one folder that their names mark as held out, or as a concatenation of splits."""
 
-    held_out: set[Path]  # by the three rules
+    held_out: set[Path]  # by the three rules in the module's docstring
     joined: set[Path]  # like train_valid.txt
 
 
@@ -75,7 +75,7 @@ def joined_files(paths: Sequence[Path]) -> list[Path]:
 
 
 def check_none_is_missed(paths: Sequence[Path]) -> None:
-    """Raises BadInput if nothing is held out by name, although a file or folder is named for validation."""
+    """Raises BadInput if a file or folder is named like validation data, but nothing is held out by name."""
     if len(paths) < 2 or validation_files(paths):
         return
     absolute = [path.absolute() for path in paths]
@@ -93,12 +93,15 @@ def check_none_is_missed(paths: Sequence[Path]) -> None:
 
 
 def _is_for_validation(entry: Path, entries: set[Path]) -> bool:
-    """Whether a name means held-out text even without a partner: valid.txt, or among few, books_val or test.txt."""
+    """Whether a name indicates validation data even without a matching training file.
+
+    Among many entries, only a name like valid.txt does. Among at most FEW entries, so do books_val and test.txt.
+    """
     if len(entries) > FEW:
         return entry.name.partition(".")[0] == "valid"
-    has_partner = "valid" in entry.name and entry.with_name(entry.name.replace("valid", "train")) in entries
+    has_training_match = "valid" in entry.name and entry.with_name(entry.name.replace("valid", "train")) in entries
     splits = [mention for mention in _mentions(entry) if mention.split != TRAINING]
-    return has_partner or any(mention.split in VALIDATION or mention.rest == BARE for mention in splits)
+    return has_training_match or any(mention.split in VALIDATION or mention.rest == BARE for mention in splits)
 
 
 def _is_within(path: Path, entries: set[Path]) -> bool:
@@ -107,16 +110,16 @@ def _is_within(path: Path, entries: set[Path]) -> bool:
 
 
 def _folders_of(paths: Sequence[Path]) -> list[Folder]:
-    """Judges every folder above the files. Only the paths count: nothing is read from the disk."""
+    """Classifies the entries of every folder above the files. Uses only the paths, and reads nothing from disk."""
     entries_by_folder = defaultdict(set)
     for path in paths:
         for entry, folder in pairwise((path, *path.parents)):
             entries_by_folder[folder].add(entry)
-    return [_judge(entries) for entries in entries_by_folder.values()]
+    return [_classify_entries(entries) for entries in entries_by_folder.values()]
 
 
-def _judge(entries: set[Path]) -> Folder:
-    """Applies the three rules to one folder's entries."""
+def _classify_entries(entries: set[Path]) -> Folder:
+    """Applies the three rules in the module's docstring to one folder's entries."""
     mentions = {entry: _mentions(entry) for entry in entries}
     joined = _joined_entries(mentions)
     training, other_splits = [], []
@@ -127,7 +130,7 @@ def _judge(entries: set[Path]) -> Folder:
             else:
                 other_splits.append(mention)
 
-    matched = _with_training_partner(other_splits, training)
+    matched = _with_training_match(other_splits, training)
     splits_are_common = len(training) + len(other_splits) >= NAMED_SHARE * len(entries)
     held_out = {entry for entry in matched if splits_are_common or _cannot_be_a_title(entry, entries)}
     return Folder(held_out, joined)
@@ -144,7 +147,7 @@ def _mentions(entry: Path) -> list[Mention]:
 
 
 def _joined_entries(mentions_by_entry: dict[Path, list[Mention]]) -> set[Path]:
-    """Returns the entries that mention training and more, where each of these splits also has an entry to itself."""
+    """Returns the entries that mention training and another split, if each of those splits also has its own entry."""
     separate_splits = {mentions[0].split for mentions in mentions_by_entry.values() if len(mentions) == 1}
     joined = set()
     for entry, mentions in mentions_by_entry.items():
@@ -154,8 +157,12 @@ def _joined_entries(mentions_by_entry: dict[Path, list[Mention]]) -> set[Path]:
     return joined
 
 
-def _with_training_partner(mentions: list[Mention], training: list[Mention]) -> set[Path]:
-    """Two names match if they differ in the split alone, or if either is bare, as valid.txt beside news_train.txt."""
+def _with_training_match(mentions: list[Mention], training: list[Mention]) -> set[Path]:
+    """Returns the entries whose name matches that of a training entry.
+
+    Two names match if they differ only in the split, or if either consists of the split alone, like valid.txt beside
+    news_train.txt.
+    """
     if not training:
         return set()
     training_rests = {mention.rest for mention in training}
@@ -167,10 +174,13 @@ def _with_training_partner(mentions: list[Mention], training: list[Mention]) -> 
 
 
 def _cannot_be_a_title(entry: Path, entries: set[Path]) -> bool:
-    """Whether a name means a split even among many other files. val.py, or validation.txt by training.txt, may not."""
+    """Whether a name indicates a split even among many other files.
+
+    Names like val.py, or validation.txt beside training.txt, do not, because they may be ordinary documents.
+    """
     stem = entry.name.partition(".")[0]
     if stem == "valid":
         return True
     extension = "".join(entry.suffixes)
-    has_partner = extension.startswith(EXTENSIONS) and entry.with_name(f"train{extension}") in entries
-    return has_partner and stem.lower() in ("val", "valid", "validation")
+    has_training_match = extension.startswith(EXTENSIONS) and entry.with_name(f"train{extension}") in entries
+    return has_training_match and stem.lower() in ("val", "valid", "validation")

@@ -1,1 +1,1 @@
-"""Labelled tasks for fine-tuning and zero-shot evaluation, a file for each family."""
+"""Labelled tasks for fine-tuning and zero-shot evaluation, with one module per family of tasks."""

@@ -1,4 +1,4 @@
-"""Fine-tuning tasks: their examples, their metrics, and which of the examples a run sees."""
+"""Fine-tuning tasks: their examples, their metrics, and the sampling of training subsets."""
 
 import hashlib
 import random
@@ -13,8 +13,8 @@ import numpy as np
 from actbench.errors import BadInput, Problem
 from actbench.files import COMPRESSED
 
-MEAN = "mean"  # the headline of a task with two metrics, as on the GLUE leaderboard
-HELD_OUT_EVERY = 5  # where a task has no rows of its own to score, every fifth text is held out
+MEAN = "mean"  # the main metric of a task with two metrics, as on the GLUE leaderboard
+HELD_OUT_EVERY = 5  # if a task has no separate evaluation rows, every fifth example is held out
 EXPORTS = (".tsv", ".csv", ".jsonl", ".json", ".parquet", "/data-*.arrow")  # as `datasets` and pandas write a split
 
 
@@ -28,11 +28,11 @@ class Example:
 
     @property
     def texts(self) -> tuple[str, ...]:
-        """What the model reads."""
+        """The model's input texts."""
         return (self.text_a,) if self.text_b is None else (self.text_a, self.text_b)
 
     def content(self) -> tuple[Any, ...]:
-        """Returns what a digest covers; the label as float32, in which the hub stores STS-B's scores."""
+        """Returns the fields that `digest` hashes. The label is rounded to float32, like STS-B's scores on the hub."""
         return self.text_a, self.text_b, float(np.float32(self.label))
 
 
@@ -54,7 +54,7 @@ class Answer:
 class Question:
     """A question about a context. Any of `answers` is correct; an unanswerable question has none.
 
-    `unspaced` marks the questions of a file in a script without spaces, such as Chinese: F1 then counts characters.
+    `unspaced` is set if the file's script has no spaces between words, like Chinese. F1 then counts characters.
     """
 
     id: str
@@ -65,11 +65,11 @@ class Question:
 
     @property
     def texts(self) -> tuple[str, ...]:
-        """What the model reads."""
+        """The model's input texts."""
         return self.text, self.context
 
     def content(self) -> tuple[Any, ...]:
-        """Returns what a digest covers."""
+        """Returns the fields that `digest` hashes."""
         content = (self.id, self.text, self.context, [astuple(answer) for answer in self.answers])
         return (*content, "unspaced") if self.unspaced else content
 
@@ -81,10 +81,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Task:
-    """A task's shape. `labels` names its classes in the order of their indices; empty for a regression.
+    """The definition of a task. `labels` names its classes in index order, and is empty for a regression.
 
-    Tasks of the kind "spans" answer questions with a part of their text. A `stand_in` was made from the built-in
-    corpus: its numbers are never reported as a public benchmark's.
+    The kind "spans" is extractive question answering. `stand_in` marks a synthetic task generated from the built-in
+    corpus, whose scores are never reported as those of a public benchmark.
     """
 
     name: str
@@ -100,7 +100,7 @@ class Task:
 
     @property
     def headline(self) -> str:
-        """The metric for early stopping and tables. With several, span tasks use the first and other tasks the mean."""
+        """The main metric, for early stopping and tables: the first metric for span tasks, and otherwise the mean."""
         return self.metrics[0] if len(self.metrics) == 1 or self.kind == "spans" else MEAN
 
 
@@ -108,8 +108,8 @@ class Task:
 class TaskData(Generic[E]):
     """A task with its examples. `evaluation` has one or more named sets (MNLI has two).
 
-    `facts` is JSON data for a run's manifest: where the examples are from, their number and hash by split, and whether
-    they are a subset of the official ones.
+    `facts` is JSON metadata for a run's manifest: the source of the examples, their number and hash per split, and
+    whether they are a subset of the official dataset.
     """
 
     task: Task
@@ -121,7 +121,10 @@ class TaskData(Generic[E]):
 def task_data(
     task: Task, splits: dict[str, list[E]], official: Mapping[str, int], facts: dict[str, Any], tolerance: float = 0
 ) -> TaskData[E]:
-    """Returns the task with facts per split. A split missing over `tolerance` of its official rows is a subset."""
+    """Builds the TaskData, with facts per split.
+
+    A split is marked as a subset if the fraction of its official rows that are missing exceeds `tolerance`.
+    """
     for split, examples in splits.items():
         rows = {"rows": len(examples), "official_rows": official[split], "examples_sha256": digest(examples)}
         facts["splits"][split] |= rows
@@ -139,9 +142,10 @@ def digest(examples: Iterable[AnyExample]) -> str:
 
 
 def split_files(folder: Path, split: str, name: str, *, required: bool = True, skip: str = "") -> list[Path]:
-    """Returns the file `name` with a split's rows or else those named as on the hub: Parquet shards, or an export.
+    """Returns a split's files: the file `name`, or else files named as on the hub (Parquet shards or an export).
 
-    Shards may be in any subfolder except `skip`; copies of one count once. Raises BadInput for a folder without any.
+    Shards may be in any subfolder except `skip`. Identical files are returned once. Raises BadInput if the split is
+    `required` and has no file.
     """
     hub = split.replace("dev", "validation")
     shards = f"{hub}-*-of-*.parquet"
@@ -181,14 +185,14 @@ def _sha256(files: Iterable[Path]) -> str:
 
 
 def sample(examples: Sequence[T], n: int, seed: int) -> list[T]:
-    """Draws `n` examples without stratifying, the same ones as RAFT's code (UKPLab/2022-RAFT).
+    """Samples `n` examples without stratification. Selects the same examples as RAFT's code (UKPLab/2022-RAFT).
 
-    The draw depends on `seed` and the number of examples alone, so that runs with different models or activations see
-    the same ones. Raises ValueError when there are fewer than `n`.
+    The subset depends only on `seed` and the number of examples, so runs with different models or activations get the
+    same subset. Raises ValueError if there are fewer than `n` examples.
     """
     return random.Random(seed).sample(examples, n)
 
 
 def shuffled(examples: Sequence[T], seed: int) -> list[T]:
-    """Returns the examples in the order of `datasets.Dataset.shuffle(seed)`, by which RAFT's code splits."""
+    """Returns the examples in the order of `datasets.Dataset.shuffle(seed)`, which RAFT's code uses to split."""
     return [examples[i] for i in np.random.default_rng(seed).permutation(len(examples))]

@@ -1,4 +1,4 @@
-"""Reads the names of classes that the library `datasets` stores with their numbers, in Parquet and Arrow files."""
+"""Reads the class names that the `datasets` library stores in the metadata of Parquet and Arrow files."""
 
 import json
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from actbench.data.tasks.base import T
 
 
 def stored_class_names(file: Path) -> dict[str, list[str]]:
-    """Returns the names of each `ClassLabel` column's classes by their number. Columns are in lower case."""
+    """Returns the class names of each `ClassLabel` column, in index order. The keys are lower-case column names."""
     if file.suffix.lower() not in (".parquet", ".arrow"):
         return {}
     import pyarrow
@@ -27,7 +27,7 @@ def stored_class_names(file: Path) -> dict[str, list[str]]:
 
 
 def with_class_names(parse: Callable[[Row], T], class_names: dict[str, list[str]]) -> Callable[[Row], T]:
-    """Returns `parse` for rows whose classes are numbers. A number without a name, such as -1 for no label, stays."""
+    """Wraps `parse` so that it gets class names instead of indices. An index without a name, such as -1, is kept."""
 
     def parse_with_names(row: Row) -> T:
         for column, names in class_names.items():

@@ -1,11 +1,11 @@
-"""Turns a task's examples into a model's inputs. A BERT's are [CLS] a [SEP], or [CLS] a [SEP] b [SEP].
+"""Turns a task's examples into a model's inputs. BERT's inputs are [CLS] a [SEP], or [CLS] a [SEP] b [SEP].
 
 A question about a long context uses sliding windows: [CLS] question [SEP] part of the context [SEP]. RoBERTa's inputs
 are <s> a </s>, or <s> a </s></s> b </s>, with a single token type. The tokenizer determines the format (see Layout).
-A GPT's inputs are a, or a <|endoftext|> b, after its tokenizer's start token if it adds one, as Llama's does.
+GPT's inputs are a, or a <|endoftext|> b, preceded by a start token if the tokenizer adds one (Llama's does).
 
-Shapes: N examples, B batch, T time (the longest of a batch, rounded up to a multiple of 8); Q questions, W windows,
-C tokens of a question's context.
+Shapes: N examples, B batch, T sequence length (the longest in a batch, rounded up to a multiple of 8), Q questions,
+W windows, C tokens of a question's context.
 """
 
 import math
@@ -30,13 +30,13 @@ from actbench.data.tokens.tokenizer import (
     load,
 )
 
-_ENCODED = 4096  # examples tokenised at a time: the tokenizer's own objects are large
-_MULTIPLE = 8  # widths that suit a GPU's matrix units, and few different shapes to compile for
+_ENCODE_BATCH_SIZE = 4096  # examples tokenised at a time; limited because Encoding objects are large
+_PAD_TO_MULTIPLE_OF = 8  # suits a GPU's tensor cores, and leaves fewer distinct shapes to compile
 
 
 @dataclass(frozen=True)
 class Layout:
-    """The tokens around texts: `cls` a `sep`, or `cls` a `between` b `sep`. Tokens from b on are of type `second`."""
+    """The special tokens of an input: `cls` a `sep`, or `cls` a `between` b `sep`. `second` is the token type of b."""
 
     cls: int
     sep: int
@@ -47,18 +47,21 @@ class Layout:
 
 @dataclass(frozen=True)
 class Cut:
-    """What was lost by cutting to `length` tokens: the ends of `examples` examples, with `tokens` tokens in all."""
+    """Statistics of truncation to `length` tokens.
+
+    `examples` out of `of_examples` examples were truncated, which removed `tokens` out of `of_tokens` tokens.
+    """
 
     length: int
     examples: int
     of_examples: int
     tokens: int
     of_tokens: int
-    longest: int  # before it was cut
+    longest: int  # the length of the longest example before truncation
 
     @property
     def share(self) -> float:
-        """The share of the examples that are cut."""
+        """The fraction of the examples that are truncated."""
         return self.examples / max(1, self.of_examples)
 
 
@@ -76,11 +79,15 @@ def _cut(full_lengths: np.ndarray, length: int) -> Cut:
 
 @dataclass(frozen=True)
 class EncodedExamples:
-    """N tokenised examples, one after the other without padding: example i is at offsets[i]:offsets[i + 1].
+    """N tokenised examples, concatenated without padding. Example i is at offsets[i]:offsets[i + 1].
 
-    `tokens` (int32) and `segments` (uint8, their types: 1 for a BERT's second text) are flat; `offsets` is (N + 1,)
-    int64 and `labels` (N,) float32, or (N, 2) where a label is a span. No example is longer than `length`; `pad` is the
-    id of padding. `cut` says what was lost of those that were longer.
+    tokens: flat token ids, int32.
+    segments: flat token types, uint8. The type is 1 in a BERT's second text.
+    offsets: shape (N + 1,), int64.
+    labels: shape (N,), or (N, 2) if a label is a span; float32.
+    length: the maximum length of an example.
+    pad: the id of the padding token.
+    cut: statistics of the truncation to `length`.
     """
 
     tokens: np.ndarray
@@ -96,15 +103,15 @@ class EncodedExamples:
 
     @property
     def lengths(self) -> np.ndarray:
-        """Tokens of each example (N,), special ones included."""
+        """The number of tokens in each example (N,), including special tokens."""
         return np.diff(self.offsets)
 
 
 def encode(tokenizer_file: Path, examples: Sequence[Example], length: int, family: str = "bert") -> EncodedExamples:
-    """Tokenises `examples` for a model of that family with its tokenizer.json, each to at most `length` tokens.
+    """Tokenises `examples` in the input format of the model `family`, and truncates each to `length` tokens.
 
-    A pair that is too long loses tokens from the end of its longer text first (Devlin et al. 2019).
-    Raises BadInput as `encoder_tokenizer` does.
+    A pair that is too long loses tokens from the end of its longer text first (Devlin et al. 2019). Raises BadInput
+    like `encoder_tokenizer`.
     """
     if family == "bert":
         tokenizer, layout = encoder_tokenizer(tokenizer_file)
@@ -117,11 +124,11 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int, famil
     segments = [np.empty(0, np.uint8)]
     texts = [_text_or_pair(example) for example in examples]
     for encoding in _encodings(tokenizer, texts, special=True):
-        # A GPT needs a last token even of an empty text.
+        # A GPT classifies from the last token, so even an empty text needs one.
         tokens.append(np.array(encoding.ids or [pad], dtype=np.int32))
         segments.append(np.array(encoding.type_ids or [0], dtype=np.uint8))
 
-    # Only an example that fills the length may have been cut, so only those are tokenised a second time.
+    # Only an example of the maximum length may have been truncated, so only those are tokenised a second time.
     full_lengths = np.array([len(ids) for ids in tokens[1:]], dtype=np.int64)
     filled = np.flatnonzero(full_lengths >= length)
     tokenizer.no_truncation()
@@ -144,13 +151,15 @@ def _text_or_pair(example: Example) -> str | tuple[str, str]:
 
 @dataclass(frozen=True)
 class Windows(EncodedExamples):
-    """The sliding windows of Q questions as W examples. The windows of one question are consecutive.
+    """The sliding windows of Q questions, as W examples. The windows of one question are consecutive.
 
-    `labels` (W, 2) are the first and last token of the question's first answer; both are 0, [CLS], if the window does
-    not contain all of it. `owners` (W,) are the windows' question indices. The context starts at position `texts` (W,)
-    of a window, with context token `begins` (W,); the window's last token is [SEP]. `characters` has one (C, 2) array
-    per question: the start and end character offsets of each context token. `cut` is that of the questions: the
-    windows leave out nothing of a context.
+    labels: (W, 2), the first and last token of the question's first answer. Both are 0, the position of [CLS], if the
+        window does not contain the whole answer.
+    owners: (W,), the index of each window's question.
+    texts: (W,), the position in each window at which the context starts. The window's last token is [SEP].
+    begins: (W,), the index in the full context of each window's first context token.
+    characters: one (C, 2) array per question, with the start and end character offsets of each context token.
+    cut: statistics of the truncation of the questions. Contexts are never truncated.
     """
 
     questions: tuple[Question, ...]
@@ -163,7 +172,7 @@ class Windows(EncodedExamples):
 def windows_of(
     tokenizer_file: Path, questions: Sequence[Question], length: int, max_query_length: int, doc_stride: int
 ) -> Windows:
-    """Cuts the questions' texts into windows of at most `length` tokens. Raises BadInput as `encoder_tokenizer` does.
+    """Cuts the questions' contexts into windows of at most `length` tokens. Raises BadInput like `encoder_tokenizer`.
 
     The stride is `doc_stride` tokens, as in BERT (Devlin et al. 2019), capped at half a window's context tokens so that
     an answer cut off by one window is complete in the next. Questions are truncated to `max_query_length` tokens, and
@@ -213,7 +222,7 @@ def windows_of(
 
 
 def _tokenised(tokenizer: Tokenizer, texts: Iterable[str]) -> dict[str, tuple[np.ndarray, np.ndarray]]:
-    """Returns each text's tokens (C,), without special ones, and the characters (C, 2) at which they begin and end."""
+    """Returns each text's token ids (C,), without special tokens, and their start and end character offsets (C, 2)."""
     unique = list(dict.fromkeys(texts))
     by_text = {}
     for text, encoding in zip(unique, _encodings(tokenizer, unique), strict=True):
@@ -225,8 +234,8 @@ def _tokenised(tokenizer: Tokenizer, texts: Iterable[str]) -> dict[str, tuple[np
 
 def _encodings(tokenizer: Tokenizer, texts: Sequence[Any], *, special: bool = False) -> Iterator[Any]:
     """Yields the library's encodings of texts or pairs."""
-    for start in range(0, len(texts), _ENCODED):
-        yield from tokenizer.encode_batch(texts[start : start + _ENCODED], add_special_tokens=special)
+    for start in range(0, len(texts), _ENCODE_BATCH_SIZE):
+        yield from tokenizer.encode_batch(texts[start : start + _ENCODE_BATCH_SIZE], add_special_tokens=special)
 
 
 def _span(answer: Answer, characters: np.ndarray) -> tuple[int, int]:
@@ -241,12 +250,12 @@ def batches(encoded: EncodedExamples, batch_size: int, order: Sequence[int] | np
     """Yields the examples in `order`, `batch_size` at a time; the last batch may be smaller.
 
     A batch has `tokens` and `segments` (B, T) int64, `attention` (B, T) bool (False on padding) and `labels` (B,)
-    or (B, 2) float32 (a class index and a position are exact in it). T never exceeds `encoded.length`.
+    or (B, 2) float32 (which represents class indices and positions exactly). T never exceeds `encoded.length`.
     """
     for start in range(0, len(order), batch_size):
         rows = np.asarray(order[start : start + batch_size], dtype=np.int64)
         lengths = encoded.lengths[rows]
-        rounded_up = math.ceil(lengths.max() / _MULTIPLE) * _MULTIPLE
+        rounded_up = math.ceil(lengths.max() / _PAD_TO_MULTIPLE_OF) * _PAD_TO_MULTIPLE_OF
         column = np.arange(min(rounded_up, encoded.length))
         attention = column < lengths[:, None]  # (B, T)
         source = np.where(attention, encoded.offsets[rows][:, None] + column, 0)
@@ -260,12 +269,12 @@ def batches(encoded: EncodedExamples, batch_size: int, order: Sequence[int] | np
 
 
 def epoch_order(n: int, seed: int, epoch: int) -> np.ndarray:
-    """Returns the order (n,) of an epoch's training examples, a function of the arguments alone."""
+    """Returns the order (n,) of an epoch's training examples. It depends only on the arguments."""
     return keyed_generator("finetune order", seed, epoch).permutation(n)
 
 
 def longest_first(encoded: EncodedExamples, batch_size: int, order: np.ndarray) -> np.ndarray:
-    """Sorts each batch of `order` (n,) by length: neighbours are then of similar length."""
+    """Sorts the examples within each batch of `order` (n,) by decreasing length, so neighbours have similar lengths."""
     batch_numbers = np.arange(len(order)) // batch_size
     return order[np.lexsort((-encoded.lengths[order], batch_numbers))]  # lexsort's last key comes first
 
@@ -273,13 +282,13 @@ def longest_first(encoded: EncodedExamples, batch_size: int, order: np.ndarray) 
 def evaluation_order(encoded: EncodedExamples) -> np.ndarray:
     """Returns the order (N,) from the longest example to the shortest.
 
-    It needs next to no padding, and a batch too large for the memory fails at once instead of at the end.
+    This order minimises padding, and an out-of-memory error occurs in the first batch instead of at the end.
     """
     return np.argsort(-encoded.lengths, kind="stable")
 
 
 def in_original_order(outputs: Sequence[T], order: np.ndarray) -> list[T]:
-    """Undoes `order`: output number k of N is that of example order[k]."""
+    """Returns the outputs in the examples' original order, given that outputs[k] belongs to example order[k]."""
     return [outputs[k] for k in np.argsort(order)]
 
 
@@ -298,7 +307,7 @@ def decoder_tokenizer(file: Path) -> Tokenizer:
 
 
 def encoder_tokenizer(file: Path) -> tuple[Tokenizer, Layout]:
-    """Returns a tokenizer, BERT's or RoBERTa's by its special tokens, and what it puts around texts.
+    """Returns the tokenizer and its input layout, which is BERT's or RoBERTa's depending on its special tokens.
 
     Raises BadInput when the file cannot be read or has no [CLS], [SEP] and [PAD].
     """

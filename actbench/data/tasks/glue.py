@@ -20,7 +20,7 @@ from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.files import no_folder
 
 HUB_DATASET = "nyu-mll/glue"
-TOLERANCE = 0.0025  # of QQP's rows: releases differ by a few, some broken by a tab or line end in a text
+TOLERANCE = 0.0025  # fraction of QQP's rows: releases differ slightly, and a tab or newline in a text breaks some rows
 
 
 NLI = ("entailment", "neutral", "contradiction")
@@ -40,7 +40,7 @@ class Layout:
     labels: tuple[str, ...] = ()  # the classes, named and ordered as on the hub
     classes: tuple[str, ...] = ()  # the same classes, as GLUE's files name them
     texts: tuple[str, ...] = _PAIR  # the columns of the texts in GLUE's files
-    label: str = "label"  # the column of the label there
+    label: str = "label"  # the column of the label in GLUE's files
     hub_texts: tuple[str, ...] = _PAIR  # the columns of the texts on the hub
 
 
@@ -136,7 +136,7 @@ TASKS = {
     for name, layout in LAYOUTS.items()
 }
 GROUPS = {"all": tuple(TASKS), "raft": tuple(name for name in TASKS if name != "wnli")}
-"""Names for several tasks: RAFT's eight are all but WNLI."""
+"""Named groups of tasks. RAFT's eight tasks are all except WNLI."""
 
 SUBMITTED = {name: layout.tests for name, layout in LAYOUTS.items()}
 """Per task, the submission files and their required row counts. AX, the diagnostic set, is listed under MNLI."""
@@ -149,7 +149,7 @@ _OPTIONS: dict[str, Any] = {"cola": {"names": ("source", "label", "star", "sente
 
 
 def load_glue(name: str, data: Path | None) -> TaskData[Example]:
-    """Reads GLUE's task `name` from the folder `data` (its files, one folder a task), or from the hub for None.
+    """Reads GLUE's task `name` from the folder `data` (one subfolder per task), or from the hub if `data` is None.
 
     Raises BadInput for an unknown task, a missing folder or file, a broken row (with its file and line) and a hub that
     cannot be reached. QQP's few malformed rows are skipped and counted in the facts.
@@ -160,7 +160,7 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
     tolerance = TOLERANCE if name == "qqp" else 0
     if data is None:
         hint = f"give --data DIR (in a study --data glue=DIR), a folder with GLUE's TSV files in {_FOLDERS}; "
-        hint += "or try the built-in stand-in tasks: actbench finetune probes"
+        hint += "or try the built-in synthetic tasks: actbench finetune probes"
         source = HUB_DATASET
         data = download(HUB_DATASET, f"{name}/*.parquet", hint)
     folder = task_folder(name, data)
@@ -175,10 +175,10 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
 
 
 def _suggest_table(problem: Problem) -> Problem:
-    """Points to the command for one's own table, where columns or labels are not GLUE's."""
+    """Adds a hint about `finetune table` to a problem with columns or labels that are not GLUE's."""
     if problem.kind != "other table":
         return problem
-    hints = (problem.hint, "for data of your own there is `finetune table`")
+    hints = (problem.hint, "for your own data, use `finetune table`")
     return replace(problem, hint="; ".join(filter(None, hints)))
 
 
@@ -218,7 +218,7 @@ def check_one_folder_each(names: Sequence[str], data: Path) -> None:
     """Raises BadInput if the files directly in `data` would be read as more than one task."""
     if len(names) > 1 and holds_splits(data) and task_folder(names[0], data) == task_folder(names[1], data):
         hint = "name their task with --tasks, or give the folder that holds GLUE's task folders"
-        raise BadInput(Problem(f"holds the files of one task, but {len(names)} are asked for", str(data), hint=hint))
+        raise BadInput(Problem(f"holds the files of one task, but {len(names)} were requested", str(data), hint=hint))
 
 
 def _read(
@@ -283,7 +283,7 @@ _NO_GOLD = ("-", "-1")  # the annotators of the pair did not agree
 def read_nli(file: Path) -> tuple[list[Example], dict[str, Any]]:
     """Returns the pairs of a file of SNLI (Bowman et al. 2015) or MNLI, labels as indices into NLI, and facts on it.
 
-    Rows without a gold label are left out, as SNLI's authors do, and counted. Raises BadInput, naming file and line,
+    Rows without a gold label are counted and left out, as in the SNLI paper. Raises BadInput, naming file and line,
     for a missing file, column or key and for a label that is none of the three.
     """
     rows, _ = parse_rows(file, with_class_names(_nli_example, stored_class_names(file)))
@@ -306,7 +306,7 @@ def _nli_example(row: Row) -> Example | None:
 class TestSet:
     """The rows of one test file. `name` names the submission file; `words` are class names, empty for regression."""
 
-    __test__ = False  # pytest: no test
+    __test__ = False  # stops pytest from collecting this class
 
     name: str
     examples: tuple[Example, ...]

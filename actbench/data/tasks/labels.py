@@ -14,13 +14,13 @@ from actbench.errors import BadInput, Problem, nearest
 
 NUMBER = re.compile(r"[+-]?(\d+[.,]?\d*|[.,]\d+)(e[+-]?\d+)?", re.IGNORECASE)
 THOUSANDS = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")  # or a decimal comma with three digits
-WHOLE_AS_FLOAT = re.compile(r"([+-]?\d+)\.0")  # pandas writes 1 as 1.0 beside a gap
+WHOLE_AS_FLOAT = re.compile(r"([+-]?\d+)\.0")  # pandas writes 1 as 1.0 if the column has missing values
 MISSING = ("", "nan", "n/a", "#n/a", "<na>", "na", "null")  # as pandas, R, spreadsheets and databases write it
 NO_LABEL = ("-1", "-100", "-")  # in the hub's data sets, in PyTorch's losses, and in SNLI
 SCORE_COLUMNS = ("score", "similarity", "similarityscore", "relatedness", "relatednessscore")
-FEW_CLASSES = 20  # more are doubted if most of them have a single row
+FEW_CLASSES = 20  # more classes than this are suspicious if most of them have a single row
 
-Cell = tuple[str, str]  # a label as it is written, and where
+Cell = tuple[str, str]  # a label's raw text, and its location in the file
 
 
 def parse_number(text: str) -> float | None:
@@ -36,7 +36,7 @@ def parse_number(text: str) -> float | None:
 class Labels:
     """The names of the classes, in the order of their indices; empty for a score.
 
-    A model learns (score - mean) / sd, so that the unit of a score does not matter.
+    The regression target is (score - mean) / sd, so that the unit of a score does not matter.
     """
 
     classes: tuple[str, ...] = ()
@@ -44,7 +44,7 @@ class Labels:
     sd: float = 1.0
 
     def target(self, cell: Cell) -> float:
-        """Returns a label's class index, or its standardised score. Raises BadInput for one that is neither."""
+        """Returns a label's class index, or its standardised score. Raises BadInput for an invalid label."""
         text, where = cell
         if not self.classes:
             return (_score(cell) - self.mean) / self.sd
@@ -63,10 +63,10 @@ class Labels:
 
 
 def find_labels(cells: Sequence[Cell], column: str, kind: LabelKind | None) -> Labels:
-    """Returns the classes, or the scale of the score, that a column holds.
+    """Returns the classes of a label column, or the mean and standard deviation of its scores.
 
-    Without a `kind`, words and whole numbers are classes, and other numbers a score, as are those of a column that is
-    called so. Raises BadInput where that is in doubt, and if all labels are the same.
+    Without a `kind`, words and integers are classes, and other numbers are scores. Numbers in a column with a name like
+    "score" are scores too. Raises BadInput if the kind is ambiguous, or if all labels are the same.
     """
     _check_varied([_key(text) for text, _ in cells], cells[0])
     if (kind or _infer_kind(cells, column)) == "classes":
@@ -88,7 +88,7 @@ def _check_varied(values: Sequence[str | float], first: Cell) -> None:
 
 
 def check_placeholders(cells: Sequence[Cell]) -> None:
-    """Raises BadInput if the only label with a sign is a usual mark for no label, as -1 is beside 0, 1 and 2."""
+    """Raises BadInput if the only signed label is a common placeholder for no label, like -1 among 0, 1 and 2."""
     by_key = {_key(cell[0]): cell for cell in reversed(cells)}  # the first cell of each label
     signed = [key for key in by_key if key.startswith(("-", "+"))]
     if len(signed) == 1 and signed[0] in NO_LABEL and set(by_key) != {"-1", "1"}:
@@ -98,7 +98,7 @@ def check_placeholders(cells: Sequence[Cell]) -> None:
 
 
 def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
-    """Tells classes from a score. Raises BadInput for what looks like gaps in the column, or like another column."""
+    """Infers whether the labels are classes or scores. Raises BadInput if they suggest gaps or the wrong column."""
     parsed = {cell: parse_number(cell[0]) for cell in cells}
     words = [cell for cell, number in parsed.items() if number is None]
     numbers = {cell: number for cell, number in parsed.items() if number is not None}
@@ -109,7 +109,7 @@ def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
     if words and numbers:
         text, where = words[0]
         hint = "correct it; if they all are classes, give --kind classes"
-        raise BadInput(Problem(f"the label '{text}' is no number, but others are", where, hint=hint))
+        raise BadInput(Problem(f"the label '{text}' is not a number, but others are", where, hint=hint))
     fractions = [cell for cell, number in numbers.items() if not number.is_integer()]
     if column in SCORE_COLUMNS and (fractions or len(set(numbers.values())) > 2):
         return "score"
@@ -133,14 +133,14 @@ def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
 
 
 def _class_names(cells: Sequence[Cell]) -> tuple[str, ...]:
-    """Returns each class in its commonest spelling: numbers by size, then words by the alphabet."""
+    """Returns each class in its most frequent spelling: numbers in ascending order, then words alphabetically."""
     spellings: dict[str, Counter[str]] = defaultdict(Counter)
     for text, _ in cells:
         spellings[_key(text)][_without_point_zero(text)] += 1
     names = []
     for key in sorted(spellings, key=_rank):
         counts = spellings[key]
-        names.append(max(sorted(counts), key=counts.__getitem__))  # of equally common ones, the first by the alphabet
+        names.append(max(sorted(counts), key=counts.__getitem__))  # ties are broken alphabetically
     return tuple(names)
 
 
@@ -150,9 +150,9 @@ def _rank(key: str) -> tuple[float, str]:
 
 
 def _key(text: str) -> str:
-    """Returns what the spellings of one class have in common: 1 and 1.0, or Yes and yes, also with a full stop.
+    """Returns a label's canonical form, which is the same for 1 and 1.0, or for "Yes", "yes" and "yes.".
 
-    Other spellings of a number are classes of their own, as the codes 1.1 and 1.10, or 01 and 001.
+    Other spellings of a number stay separate classes, because they may be codes such as 1.1 and 1.10, or 01 and 001.
     """
     text = unicodedata.normalize("NFKC", text)  # an accent may be a character of its own
     if parse_number(text) is not None:

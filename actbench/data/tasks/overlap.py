@@ -1,4 +1,4 @@
-"""Keeps the rows that a task is scored on out of its training rows."""
+"""Removes a task's evaluation rows from its training set."""
 
 import copy
 import hashlib
@@ -15,18 +15,18 @@ from actbench.data.tasks.base import HELD_OUT_EVERY, AnyExample, E, TaskData, di
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
 
-# A complete official training set stays as published if it has at most this share of the scored rows. CoLA's has 1.5%.
+# A complete official training set is kept if it contains at most this fraction of the evaluation rows (CoLA: 1.5%).
 PUBLISHED_OVERLAP = 0.02
-COMPLETE = 0.0025  # the share of an official set's rows by which its releases differ
+COMPLETE = 0.0025  # the fraction of rows by which the releases of an official set differ
 TRAINED_ROWS = "trained_rows.bin"  # the hashes of a fine-tuned run's training rows, if it keeps its weights
 HASH = "S16"
 
 
 def without_overlap(data: TaskData[E]) -> TaskData[E]:
-    """Returns the task without the training rows whose texts are scored; `data` itself if there are none.
+    """Returns the task without the training rows that also occur in an evaluation set; `data` itself if none do.
 
-    If all training rows are scored, as when both files are the same, a fifth of them is held out instead.
-    Raises BadInput if that leaves a set empty.
+    If every training row is also an evaluation row, as when both files are the same, a fifth of the rows is held out
+    instead. Raises BadInput if that leaves a set empty.
     """
     scored = list(chain.from_iterable(data.evaluation.values()))
     train = _without(data.train, scored)
@@ -35,7 +35,7 @@ def without_overlap(data: TaskData[E]) -> TaskData[E]:
         return data
     name = data.task.name
     if train:
-        log.info(f"{name}: {n_shared:,} training rows are also scored, so they are left out of training")
+        log.info(f"{name}: {n_shared:,} training rows are also evaluation rows, so they are left out of training")
         return _with_splits(data, {"train": train})
 
     distinct = {example.texts: example for example in data.train}
@@ -43,9 +43,9 @@ def without_overlap(data: TaskData[E]) -> TaskData[E]:
     train = _without(data.train, held_out)
     splits = {"train": train} | {split: _without(rows, train) for split, rows in data.evaluation.items()}
     if not all(splits.values()):
-        message = f"{name}: all {n_shared:,} training rows are also scored, and they are too few to hold some out"
+        message = f"{name}: all {n_shared:,} training rows are also evaluation rows, and too few to hold some out"
         raise BadInput(Problem(message, hint="give development rows that are not in the training file"))
-    log.info(f"{name}: all {n_shared:,} training rows are also scored, so a fifth is held out and the rest not scored")
+    log.info(f"{name}: all {n_shared:,} training rows are also evaluation rows, so only a held-out fifth is scored")
     return _with_splits(data, splits)
 
 
@@ -60,7 +60,7 @@ def count_trained(examples: Sequence[AnyExample], trained_rows: Path) -> int:
 
 
 def _without(examples: Sequence[E], others: Sequence[E]) -> list[E]:
-    """The examples whose texts are not those of one of the others, whatever their labels."""
+    """Returns the examples whose texts do not occur in `others`. Labels are ignored."""
     excluded = HeldOutRows(example.texts for example in others)
     return [example for example in examples if example.texts not in excluded]
 
@@ -72,7 +72,7 @@ def _is_complete(data: TaskData[Any]) -> bool:
 
 
 def _with_splits(data: TaskData[E], splits: Mapping[str, Sequence[E]]) -> TaskData[E]:
-    """Replaces some splits by a part of their rows. Their hashes change, so that runs on them get new names."""
+    """Replaces some splits with subsets of their rows. The splits' hashes change, so runs on them get new names."""
     facts = copy.deepcopy(data.facts)
     for split, examples in splits.items():
         of_split = facts["splits"][split]

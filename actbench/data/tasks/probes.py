@@ -1,8 +1,8 @@
-"""Stand-in tasks for a machine without GLUE, made from held-out text in GLUE's shapes. They are not GLUE.
+"""Synthetic tasks in GLUE's formats, generated from held-out documents, for machines without GLUE. They are not GLUE.
 
-A passage is a sentence of 6 to 12 words, or one of the equal parts of a longer sentence, as lower-case words
-without punctuation, so no capital or full stop reveals a sentence boundary. Each passage or pair is
-used once in a task, with one label only, so training examples can be divided further without a leak.
+A passage is a sentence of 6 to 12 words, or one of the equal parts of a longer sentence. It is lower-cased and has no
+punctuation, so no capital or full stop reveals a sentence boundary. Each passage or pair occurs once per task, with a
+single label, so the training examples can be split further without leakage.
 """
 
 import hashlib
@@ -32,7 +32,7 @@ TASKS: dict[str, Task] = {
         Task("probe_shuffle", "classification", ("intact", "shuffled"), ("accuracy",), stand_in=True),
     )
 }
-"""The tasks by name, shaped like CoLA, RTE, STS-B and again CoLA; a small model learns the last one soonest."""
+"""The tasks by name, in the formats of CoLA, RTE, STS-B and CoLA. A small model learns probe_shuffle fastest."""
 
 HOW = {
     "probe_swap": "a passage as it was, or with two words at most 3 apart exchanged",
@@ -42,12 +42,12 @@ HOW = {
     "probe_shuffle": "a passage as it was, or its words in random order",
 }
 
-BUILT_IN_FRACTION = 0.05  # of the built-in documents, as the shipped recipes hold out
-SEED = 0  # of the division into train and dev, and of the labels
+BUILT_IN_FRACTION = 0.05  # the fraction of the built-in corpus that the shipped recipes hold out
+SEED = 0  # seeds the train/dev split and the labels
 
 _WORDS = range(6, 13)  # in a passage
 _MAX_CHARACTERS = 4_000_000  # of text read: some 60,000 passages
-_DEV_SHARE = 0.2  # of the passages; whole documents, so it may be a little more
+_DEV_SHARE = 0.2  # of the passages; whole documents are assigned, so the fraction may be a little larger
 _MIN_EXAMPLES = {"train": 500, "dev": 100}  # with fewer a task's score says nothing about the model
 _SWAP_DISTANCE = 3
 _N_FUNCTION_WORDS = 100
@@ -57,11 +57,11 @@ _CODE = re.compile(r"[<>=|{}\\@$^~#*_`]|://|\w\(")
 _WORD = re.compile(r"[^\W_]+(?:['’-][^\W_]+)*")
 
 Passage = tuple[str, ...]
-Stretch = list[Passage]  # passages that follow one another without a gap
+Stretch = list[Passage]  # consecutive passages
 
 
 def probes_for(recipe: Recipe) -> dict[str, TaskData]:
-    """Returns the tasks from the part of the built-in corpus that this recipe does not train on."""
+    """Returns the tasks, generated from the part of the built-in corpus that this recipe does not train on."""
     parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
     is_trained_on = any(part.source == "builtin" for part in parts)
     return built_in_probes(recipe.validation.fraction if is_trained_on else BUILT_IN_FRACTION)
@@ -69,7 +69,7 @@ def probes_for(recipe: Recipe) -> dict[str, TaskData]:
 
 @lru_cache(maxsize=2)
 def built_in_probes(fraction: float) -> dict[str, TaskData]:
-    """Returns the tasks from those built-in documents that a run with this held-out fraction is not trained on."""
+    """Returns the tasks, generated from built-in documents that a run with this validation fraction holds out."""
     share = min(fraction, BUILT_IN_FRACTION)
     return build_probes(text for text in cached_documents() if split_hash(text) < share)
 
@@ -80,7 +80,7 @@ def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
     The same documents give the same examples. `train` and `evaluation["dev"]` share no document and no
     passage, even one that occurs in two documents. 250,000 characters give 1,500 to 3,000 training examples per task
     and a quarter as many for dev; reading stops after 4,000,000.
-    Raises BadInput where there is too little text.
+    Raises BadInput if the documents give too few examples.
     """
     by_split = _split(documents)
     counts: Counter[str] = Counter()
@@ -113,8 +113,8 @@ def _check_sizes(name: str, splits: dict[str, list[Example]]) -> None:
     if any(len(splits[split]) < minimum for split, minimum in _MIN_EXAMPLES.items()):
         sizes = ", ".join(f"{len(examples)} {split}" for split, examples in splits.items())
         needed = ", ".join(f"{minimum} {split}" for split, minimum in _MIN_EXAMPLES.items())
-        message = f"too little held-out text for {name}: it gives {sizes} examples, needed: {needed}"
-        hint = "use a corpus with more text, more documents or a larger held-out fraction"
+        message = f"too little held-out data for {name}: it gives {sizes} examples, needed: {needed}"
+        hint = "use a larger corpus, more documents or a larger held-out fraction"
         raise BadInput(Problem(message, hint=hint))
 
 
@@ -146,7 +146,7 @@ def _split(documents: Iterable[str]) -> dict[str, list[Stretch]]:
 
 
 def _unseen(stretches: list[Stretch], seen: set[Passage]) -> list[Stretch]:
-    """Removes passages that were seen, which breaks their stretches in two, and adds the others to `seen`."""
+    """Drops the passages in `seen`, splitting a stretch at each of them, and adds the remaining passages to `seen`."""
     unseen: list[Stretch] = []
     for stretch in stretches:
         unseen.append([])
@@ -160,7 +160,7 @@ def _unseen(stretches: list[Stretch], seen: set[Passage]) -> list[Stretch]:
 
 
 def _stretches(text: str) -> Iterator[Stretch]:
-    """Yields each paragraph's stretches of passages. A sentence that is too short or not prose ends one."""
+    """Yields each paragraph's stretches of passages. A sentence that is too short or not prose ends a stretch."""
     for paragraph in re.split(r"\n\s*\n", text):
         stretch: Stretch = []
         sentences = _SENTENCE_END.split(" ".join(paragraph.split()))
@@ -186,7 +186,7 @@ def _passages(sentence: str) -> list[Passage]:
 
 
 def _balanced(n: int, random: np.random.Generator) -> np.ndarray:
-    """Returns `n` labels in random order, as many 0 as 1."""
+    """Returns `n` binary labels in random order, with balanced classes."""
     return random.permutation(np.arange(n) % 2)
 
 
@@ -224,7 +224,7 @@ def _shuffled(passage: Passage, random: np.random.Generator) -> Sequence[str]:
 
 
 def _order(stretches: list[Stretch], random: np.random.Generator) -> list[Example]:
-    """Returns every two neighbouring passages: half of them in their order and labelled 1, the others exchanged."""
+    """Returns all pairs of adjacent passages: half in their original order (label 1), and half swapped (label 0)."""
     pairs: list[tuple[str, str]] = []
     for stretch in stretches:
         pairs += pairwise(" ".join(passage) for passage in stretch)
@@ -237,7 +237,7 @@ def _order(stretches: list[Stretch], random: np.random.Generator) -> list[Exampl
 def _overlap(function_words: frozenset[str], stretches: list[Stretch], random: np.random.Generator) -> list[Example]:
     """Returns pairs of equally long texts with scores spread over 0 to 5, STS-B's scale."""
     passages = [*chain.from_iterable(stretches)]
-    shares = (random.permutation(len(passages)) + 0.5) / max(len(passages), 1)  # of words that stay
+    shares = (random.permutation(len(passages)) + 0.5) / max(len(passages), 1)  # fraction of words to keep
     ring = random.permutation(len(passages))  # each passage takes words from the next one in the ring
     examples = []
     for number, donor, share in zip(ring, np.roll(ring, -1), shares, strict=True):
@@ -247,7 +247,7 @@ def _overlap(function_words: frozenset[str], stretches: list[Stretch], random: n
         mixed = np.where(stays, passage, other).tolist()
         content = set(passage) - function_words
         mixed_content = set(mixed) - function_words
-        if len(content) > 1:  # otherwise there is next to nothing to have in common
+        if len(content) > 1:  # with fewer content words, the overlap is meaningless
             dice = 2 * len(content & mixed_content) / (len(content) + len(mixed_content))
             examples.append(Example(" ".join(passage), " ".join(mixed), 5 * dice))
     return examples

@@ -1,4 +1,4 @@
-"""Zero-shot tasks from files: texts for a decoder to score, and which of them should be the likeliest.
+"""Reads zero-shot tasks from files: continuations for a causal LM to score, and which of them is correct.
 
 A request file is JSON Lines, optionally compressed, with one row per continuation, as OLMES writes it: `doc_id` and
 `idx` index the item and its continuation, `request` holds `context` and `continuation`, and `doc.gold`, or else
@@ -43,7 +43,7 @@ MAIN_METRICS = {
     **dict.fromkeys(("openbook_qa", "openbookqa"), "acc_norm"),
     **dict.fromkeys(("social_iqa", "socialiqa"), "acc_norm"),
 }
-"""The metric that a task counts with, whatever its source. All but LAMBADA's are from PolyCom's `downstream.py`."""
+"""Each task's main metric, regardless of its source. All but LAMBADA's are from PolyCom's `downstream.py`."""
 
 BLIMP = "blimp"
 PARADIGMS = 67  # of BLiMP
@@ -62,13 +62,13 @@ class Request:
 
     @property
     def answer(self) -> str:
-        """The continuation without its leading space, which no metric counts in its length."""
+        """The continuation without its leading space, which length-normalised metrics do not count."""
         return self.continuation.removeprefix(" ")
 
 
 @dataclass(frozen=True)
 class Item:
-    """A question: request number `gold` should be the likeliest. `group` is a BLiMP paradigm."""
+    """A question. Request number `gold` is the correct answer. `group` is the paradigm, for BLiMP."""
 
     id: str
     requests: tuple[Request, ...]
@@ -78,11 +78,16 @@ class Item:
 
 @dataclass(frozen=True)
 class RequestTask:
-    """A task's items. `headline` is the metric for tables.
+    """A zero-shot task's items. `headline` is the main metric, which tables show.
 
-    "choice": the likeliest of several. "last word": the word that greedy decoding gives. "pairs": the likelier of two
-    sentences. `facts` is JSON data for a run's record: the items' source and count, the size of the full set (`of`,
-    None if unknown), and whether they are a subset.
+    `kind` says how the model answers:
+
+    - "choice": with the most likely of several continuations.
+    - "last word": with the word that greedy decoding gives.
+    - "pairs": with the more likely of two sentences.
+
+    `facts` is JSON metadata for a run's record: the items' source and count, the size of the full set (`of`, None if
+    unknown), and whether the items are a subset.
     """
 
     name: str
@@ -98,10 +103,10 @@ class RequestTask:
 
 
 def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = False) -> RequestTask:
-    """Reads the task from DATA/NAME or DATA/requests/NAME, its first `limit` items or all of them.
+    """Reads a task from DATA/NAME or DATA/requests/NAME: its first `limit` items, or all of them for None.
 
-    The files of a task that is asked for `alone` may also lie in DATA itself.
-    Raises BadInput for a missing or broken file, naming file and line, and for an unknown main metric.
+    `alone` means that this is the only task requested, so its files may also be directly in DATA. Raises BadInput for a
+    missing or broken file, naming file and line, and for an unknown main metric.
     """
     is_in_data = alone and task_folder(name, data) is None and data.is_dir() and _files(data)
     folder = data if is_in_data else _request_folder(name, data)
@@ -133,7 +138,7 @@ def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = Fal
         if "validation" in sizes:  # all but LAMBADA are multiple choice
             raise BadInput(Problem(f"{name} needs a row for each choice, and its items have one", str(folder)))
         if metric not in ("acc", "greedy_acc"):
-            log.warning(f"{name} counts with acc, not {metric}: how often greedy decoding gives an item's only answer")
+            log.warning(f"{name} is scored by acc, not {metric}: how often greedy decoding gives an item's only answer")
         return _task(name, "last word", items, "acc", folder, facts)
     if metric not in METRIC_NAMES.values():
         hint = f"choose one of {', '.join(METRIC_NAMES)}"
@@ -142,7 +147,10 @@ def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = Fal
 
 
 def _published_name(name: str, settings: dict[str, Any]) -> str:
-    """Returns the known task that OLMES names, or else the folder: "arc_easy" for "ARC-Easy". Any other is `name`."""
+    """Returns the known task that OLMES' settings or the folder name refer to, or else `name`.
+
+    For example, "ARC-Easy" gives "arc_easy".
+    """
     for candidate in (settings.get("task_core"), settings.get("task_name"), name):
         spelling = str(candidate).lower().replace("-", "_")
         if spelling in MAIN_METRICS:
@@ -151,7 +159,7 @@ def _published_name(name: str, settings: dict[str, Any]) -> str:
 
 
 def _full_size(n_written: int, sizes: dict[str, int], settings: dict[str, Any]) -> int | None:
-    """Returns the size of the set that OLMES has written `n_written` items of; None if that is unknown."""
+    """Returns the size of the full set from which OLMES wrote `n_written` items, or None if it is unknown."""
     official = sizes.get(str(settings.get("split")))
     if not official:  # the smallest split that the items can be from
         official = min((size for size in sizes.values() if size >= n_written), default=0)
@@ -163,7 +171,7 @@ def _full_size(n_written: int, sizes: dict[str, int], settings: dict[str, Any]) 
 
 
 def load_blimp(data: Path, limit: int | None, *, alone: bool = False) -> RequestTask:
-    """Reads BLiMP's paradigms in DATA/blimp, one file each, the first `limit` pairs of each or all of them.
+    """Reads BLiMP from DATA/blimp, one file per paradigm: the first `limit` pairs of each, or all pairs for None.
 
     A sentence is scored as a document of its own, with the leading space that lm-evaluation-harness gives it.
     `alone` is as for `load_requests`. Raises BadInput for a missing or broken file.
@@ -218,7 +226,7 @@ def task_folder(name: str, data: Path) -> Path | None:
 
 
 def _request_folder(name: str, data: Path) -> Path:
-    """Returns the folder with the task's files; of several, the only one that its config.json calls zero-shot."""
+    """Returns the folder with the task's files. If there are several, picks the one whose config is zero-shot."""
     folder = task_folder(name, data)
     if folder is None:
         known = [path.name for path in (*data.glob("[!.]*"), *data.glob("requests/[!.]*"))]
@@ -302,7 +310,7 @@ def _items(path: Path) -> list[Item]:
         if is_multiple_choice and len(choices) == 1:  # it would always count as right
             message = f"item {item_id}: one continuation, where others have several"
             raise BadInput(Problem(message, str(path), hint="cut a file after an item's last row"))
-        gold = choices[0].gold if is_multiple_choice else 0  # with one continuation, the label means something else
+        gold = choices[0].gold if is_multiple_choice else 0  # with one continuation, the label is not an index
         if gold is None:
             message = f"item {item_id}: neither doc.gold nor label gives the correct continuation"
             raise BadInput(Problem(message, str(path)))
@@ -313,7 +321,7 @@ def _items(path: Path) -> list[Item]:
 
 
 def _choices_by_item(path: Path) -> dict[str, list[_Choice]]:
-    """Raises BadInput for an item whose rows are out of order, or contradict one another."""
+    """Groups a file's rows by item. Raises BadInput if an item's rows are out of order or contradict one another."""
     all_choices, _ = parse_rows(path, _choice)
     contexts = {choice.item_id: choice.request.context for choice in all_choices}
     by_item: dict[str, list[_Choice]] = defaultdict(list)
@@ -335,5 +343,5 @@ def _pair(row: Row) -> Item:
     good, bad, group = (text_of(row, key) for key in ("sentence_good", "sentence_bad", "UID"))
     if not good or not bad:
         raise ValueError("sentence_good and sentence_bad must not be empty")
-    pair = row["pair_id" if "pair_id" in row else "pairID"]  # the first is the hub's
+    pair = row["pair_id" if "pair_id" in row else "pairID"]  # the hub's files use pair_id
     return Item(f"{group}/{pair}", (Request("", f" {good}"), Request("", f" {bad}")), 0, group)

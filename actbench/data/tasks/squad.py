@@ -20,15 +20,15 @@ TASKS: dict[str, Task] = {name: Task(name, "spans", (), ("f1", "exact_match")) f
 
 VERSIONS = {"1.1": "squad", "2.0": "squad_v2"}
 OFFICIAL = {"squad": {"train": 87_599, "dev": 10_570}, "squad_v2": {"train": 130_319, "dev": 11_873}}
-OTHER_VERSION = {"squad": "squad_v2", "squad_v2": "plain_text"}  # the subfolder of its shards on the hub
+OTHER_VERSION = {"squad": "squad_v2", "squad_v2": "plain_text"}  # the hub's subfolder for the other version's shards
 FORMAT = 'SQuAD\'s format is {"data": [{"paragraphs": [{"context": ..., "qas": [...]}]}]}'
 # The scripts that put no spaces between words, as the Unicode names of their letters begin.
 UNSPACED_SCRIPTS = ("CJK", "HIRAGANA", "KATAKANA", "HALFWIDTH KATAKANA", "THAI", "LAO", "KHMER", "MYANMAR", "TIBETAN")
-TOLERATED_UNSPACED = 0.01  # share of a file's answers. SQuAD's own have a few Chinese names
+TOLERATED_UNSPACED = 0.01  # fraction of a file's answers. SQuAD itself has a few Chinese names
 
 
 def load_squad(name: str, data: Path | None) -> TaskData[Question]:
-    """Reads the task `name` from the folder `data` (train-v1.1.json and dev-v1.1.json), or from the hub for None.
+    """Reads the task `name` from the folder `data` (train-v1.1.json and dev-v1.1.json), or from the hub if it is None.
 
     Raises BadInput for an unknown task, a missing or broken file (with the location in it) and a hub that cannot be
     reached. In `squad`, training questions without an answer are left out and counted in the facts, and development
@@ -104,7 +104,7 @@ def is_unspaced(character: str) -> bool:
 
 
 def _unspaced_share(questions: Sequence[Question]) -> float:
-    """Returns the share of the gold answers that are in such a script."""
+    """Returns the fraction of the gold answers that use a script without spaces between words."""
     texts = []
     for question in questions:
         texts += [answer.text for answer in question.answers]

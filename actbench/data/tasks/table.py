@@ -1,4 +1,4 @@
-"""One's own labelled table as a task: one or two texts and a label in each row, in any format of `file_formats`."""
+"""Loads a user's labelled table as a task. Each row has one or two texts and a label, in any of `file_formats`."""
 
 import hashlib
 import re
@@ -28,7 +28,7 @@ from actbench.data.tasks.labels import Cell, Labels, check_placeholders, find_la
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import log
 
-# The usual names of columns, as `_plain` spells them.
+# The usual names of columns, in the spelling of `_normalised_name`.
 PAIRS = (
     ("sentence1", "sentence2"),
     ("sentencea", "sentenceb"),
@@ -56,7 +56,7 @@ MAX_SHOWN = 10  # classes in a message
 
 @dataclass(frozen=True)
 class LabelledRow:
-    """A row's one or two texts, and its label as it is written."""
+    """A row's one or two texts, and its raw label."""
 
     texts: tuple[str, ...]
     label: Cell
@@ -69,8 +69,8 @@ def table_name(table: TableSection) -> str:
     if re.fullmatch(r"train(-\d+-of-\d+.*)?", name, re.IGNORECASE):
         name = path.parent.name
     name = re.sub(r"\W+", "-", (table.name or name).lower())[:MAX_NAME].strip("-") or "table"
-    if _plain(name) in map(_plain, (*BUILT_IN, "glue")):
-        return f"own-{_plain(name)}"
+    if _normalised_name(name) in map(_normalised_name, (*BUILT_IN, "glue")):
+        return f"own-{_normalised_name(name)}"
     return name
 
 
@@ -89,7 +89,7 @@ def load_table(table: TableSection) -> TaskData[Example]:
         kind = "classes"
     if kind is None:
         check_placeholders([row.label for row in chain.from_iterable(rows.values())])
-    labels = find_labels([row.label for row in rows["train"]], _plain(label_column), kind)
+    labels = find_labels([row.label for row in rows["train"]], _normalised_name(label_column), kind)
     if labels.classes and set(labels.classes) <= set(stored_names):  # the classes keep the file's order
         labels = Labels(tuple(sorted(labels.classes, key=stored_names.index)))
     splits = {split: _examples(rows[split], labels) for split in rows}
@@ -114,7 +114,7 @@ def load_table(table: TableSection) -> TaskData[Example]:
 
 
 def describe_table(data: TaskData[Example]) -> None:
-    """Tells the user how the table was understood."""
+    """Logs how the table was interpreted: its columns, classes and split sizes."""
     task = data.task
     columns = data.facts["columns"]
     dev = data.evaluation["dev"]
@@ -135,30 +135,30 @@ def labels_of(task: Task, facts: Mapping[str, Any]) -> Labels:
 
 
 def read_labelled(file: Path, task: Task, facts: Mapping[str, Any]) -> tuple[list[Example], dict[str, Any]]:
-    """Reads more rows with the columns and labels of a table that a run has learned; also returns facts on them."""
+    """Reads a file with the columns and labels of a run's fine-tuning table. Returns its examples and their facts."""
     labels = labels_of(task, facts)
     columns = facts["columns"]
     stored_names = stored_class_names(file).get(columns["label"], [])
-    by_name = not set(stored_names).isdisjoint(labels.classes)  # or else the run has learned their numbers
+    by_name = not set(stored_names).isdisjoint(labels.classes)  # otherwise the run was trained on class indices
     examples = _examples(_read([file], columns["text"], columns["label"], by_name=by_name), labels)
     return examples, _facts([file], examples, labels)
 
 
 def read_unlabelled(file: Path, facts: Mapping[str, Any]) -> list[Example]:
-    """Reads the texts of rows with the columns of a table that a run has learned."""
+    """Reads the texts of a file that has the text columns of a run's fine-tuning table."""
     _first_row(file)
     texts, _ = parse_rows(file, partial(_texts, facts["columns"]["text"]))
     return [example_of(of_row, label=0.0) for of_row in texts]
 
 
 def own_table_in(task: str, data: Path) -> Path | None:
-    """Returns the folder of a GLUE task if it holds a table of the same shape with other columns than GLUE's."""
+    """Returns a GLUE task's folder if it holds a user's table: as many text columns as GLUE's, but with other names."""
     layout = glue.LAYOUTS[task]
     try:
         folder = glue.task_folder(task, data)
         file = split_files(folder, "train", "train.tsv")[0]
         texts, _ = choose_columns(file, None, None)
-    except BadInput:  # which reading it as GLUE reports
+    except BadInput:  # the error is reported later, when the folder is read as GLUE
         return None
     is_glue = texts in (layout.texts, layout.hub_texts)
     return None if is_glue or len(texts) != len(layout.texts) else folder
@@ -167,32 +167,32 @@ def own_table_in(task: str, data: Path) -> Path | None:
 def choose_columns(file: Path, texts: Sequence[str] | None, label: str | None) -> tuple[tuple[str, ...], str]:
     """Returns the columns of the texts and of the label, in lower case: those given, or else those with usual names.
 
-    Raises BadInput if a given column is missing, and if there is none or more than one to choose.
+    Raises BadInput if a given column is missing, or if there is not exactly one candidate for a column not given.
     """
     columns = [name.lower() for name in _first_row(file)]
-    texts = [_given(name, columns, file) for name in texts or ()]
+    texts = [_given_column(name, columns, file) for name in texts or ()]
     if label is None:
-        label = _usual([name for name in columns if name not in texts], LABELS, "label", file)
-    label = _given(label, columns, file)
+        label = _infer_column([name for name in columns if name not in texts], LABELS, "label", file)
+    label = _given_column(label, columns, file)
     if label in texts:
         raise BadInput(Problem(f"the column '{label}' cannot be both text and label", str(file)))
     if texts:
         return tuple(texts), label
     candidates = [name for name in columns if name != label]
-    others = {_plain(name): name for name in candidates if _plain(name) not in ROW_NUMBERS}
+    others = {_normalised_name(name): name for name in candidates if _normalised_name(name) not in ROW_NUMBERS}
     for first, second in PAIRS:
         if first in others and second in others:
             return (others[first], others[second]), label
     if len(others) == 1:
         return tuple(others.values()), label
-    return (_usual(candidates, TEXTS, "text", file),), label
+    return (_infer_column(candidates, TEXTS, "text", file),), label
 
 
-def _usual(columns: Collection[str], usual: Sequence[str], role: str, file: Path) -> str:
-    """Returns the column that is named as its role, or else the only one with a usual name."""
+def _infer_column(columns: Collection[str], usual: Sequence[str], role: str, file: Path) -> str:
+    """Returns the column named `role` ("text" or "label"), or else the only column with one of the `usual` names."""
     if role in columns:
         return role
-    candidates = [name for name in columns if _plain(name) in usual]
+    candidates = [name for name in columns if _normalised_name(name) in usual]
     if len(candidates) == 1:
         return candidates[0]
     hint = f"name it with --{role}, in a study with {role}"
@@ -202,13 +202,13 @@ def _usual(columns: Collection[str], usual: Sequence[str], role: str, file: Path
     raise BadInput(Problem(f"no {role} among the columns {', '.join(columns)[:300]}", str(file), hint=hint))
 
 
-def _given(name: str, columns: Sequence[str], file: Path) -> str:
+def _given_column(name: str, columns: Sequence[str], file: Path) -> str:
     if name.strip().lower() not in columns:
         raise BadInput(Problem(f"no column '{name}'", str(file), hint=nearest(name, columns)))
     return name.strip().lower()
 
 
-def _plain(name: str) -> str:
+def _normalised_name(name: str) -> str:
     """Returns a name in lower case without punctuation, so that "Sentence 1" and "sentence_1" are the same."""
     return re.sub(r"[\W_]", "", name.lower())
 
@@ -236,7 +236,7 @@ def _files(table: TableSection) -> dict[str, list[Path]]:
 
 
 def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str, *, by_name: bool) -> list[LabelledRow]:
-    """Reads the rows. Where a file stores class names, -1 means no label; `by_name` replaces the other numbers."""
+    """Reads the rows. If a file stores class names, -1 means no label, and `by_name` maps other indices to names."""
 
     def parse(row: Row) -> LabelledRow:
         texts = _texts(text_columns, row)
@@ -244,7 +244,7 @@ def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str,
         if not all(texts):  # as in a row of totals
             raise ValueError(f"no text under {text_columns[texts.index('')]}")
         if (texts[0].lower(), label.lower()) == (text_columns[0], label_column):
-            raise ValueError("the names of the columns again, as in files that were joined")
+            raise ValueError("a repeated header row, as in files that were concatenated")
         return LabelledRow(texts, (label, row.where))
 
     rows = []
@@ -281,9 +281,9 @@ def _examples(rows: Iterable[LabelledRow], labels: Labels) -> list[Example]:
 
 
 def _hold_out(examples: Sequence[Example], where: str) -> tuple[list[Example], list[Example]]:
-    """Splits off a fifth of the texts, evenly over the labels. Rows with the same text stay together.
+    """Holds out a fifth of the distinct texts, stratified by label. Rows with identical texts stay in the same split.
 
-    Which texts those are depends neither on a seed nor on the order of the rows.
+    The split depends neither on a seed nor on the order of the rows.
     """
 
     def text_hash(example: Example) -> bytes:
@@ -301,6 +301,6 @@ def _hold_out(examples: Sequence[Example], where: str) -> tuple[list[Example], l
 
 
 def _facts(files: Sequence[Path], examples: Sequence[Example], labels: Labels) -> dict[str, Any]:
-    """Returns facts on a split. Its hash names runs, so it covers what the labels mean: a run keeps that too."""
+    """Returns a split's metadata. Its hash is part of a run's name, and covers the label mapping, which runs store."""
     content = repr((labels.classes, labels.mean, labels.sd, digest(examples)))
     return file_facts(files) | {"rows": len(examples), "examples_sha256": hashlib.sha256(content.encode()).hexdigest()}

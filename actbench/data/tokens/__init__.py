@@ -1,1 +1,1 @@
-"""From documents to batches: tokenizers, packed tokens, their order and their masks."""
+"""Turns documents into batches: tokenizers, packing, sample order and masking."""

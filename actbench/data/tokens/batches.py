@@ -1,6 +1,6 @@
-"""Packed tokens as batches: samples, their order and their masks are a function of (seed, step) alone.
+"""Turns packed tokens into batches. The samples, their order and their masks depend only on (seed, step).
 
-So a resumed run seeks its next batch and never replays those before it.
+A resumed run can therefore jump to its next batch without replaying the earlier ones.
 
 Shapes: B batch, T sequence length, M scored positions per sequence.
 """
@@ -34,7 +34,7 @@ BLOCK = 2048  # sequences per mixture block, divided among the parts by weight
 
 @dataclass(frozen=True)
 class Masking:
-    """BERT's masking (Devlin et al. 2019, section 3.1): 80 % become [MASK], 10 % a random token, 10 % stay."""
+    """BERT's masking (Devlin et al. 2019, section 3.1): 80% become [MASK], 10% a random token, 10% are kept."""
 
     fraction: float
     mask_id: int
@@ -45,17 +45,17 @@ class Masking:
         return max(1, round(self.fraction * n_tokens))
 
     def apply(self, tokens: np.ndarray, keys: Sequence[Key]) -> tuple[np.ndarray, np.ndarray]:
-        """Returns the tokens (B, T) with masks, and the masked positions (B, M), ascending. Each row has its key."""
+        """Returns the masked tokens (B, T), and the sorted masked positions (B, M). Each row is seeded by its key."""
         B, T = tokens.shape
         M = self.count(T)
         orders = np.tile(np.arange(T), (B, 1))
         draws = np.empty((B, M))
         random_tokens = np.zeros((B, M), dtype=np.int64)
-        # Only the random numbers are made row by row: a GPU would wait for more.
+        # Only the random numbers are generated row by row. More work in this loop would leave the GPU waiting.
         for row, random in enumerate(keyed_generators(("mask", *key) for key in keys)):
             random.shuffle(orders[row])
             row_draws = random.random(out=draws[row]).tolist()
-            if any(0.8 <= draw < 0.9 for draw in row_draws):  # most short rows can do without the slowest call
+            if any(0.8 <= draw < 0.9 for draw in row_draws):  # skips the slowest call for most short rows
                 random_tokens[row] = random.integers(0, self.vocab_size, M)
         positions = np.sort(orders[:, :M], axis=1)
         rows = np.arange(B)[:, None]
@@ -67,10 +67,13 @@ class Masking:
 
 @dataclass(frozen=True)
 class MaskedSequences:
-    """[CLS] tokens [SEP], with masks: {"tokens" (B, T), "masked" (B, M) positions, "targets" (B, M)}.
+    """Masked-LM sequences of the form [CLS] tokens [SEP].
 
-    `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive. With `echo`,
-    that share of the sequences are pairs of texts (see echo.py), and a batch also has "segments" (B, T).
+    A batch has "tokens" (B, T), the masked positions "masked" (B, M), and their "targets" (B, M).
+
+    offsets: where each sequence starts in the packed tokens. With None, the sequences are consecutive.
+    echo: the fraction of sequences that become text pairs (see echo.py). If it is not 0, a batch also has "segments"
+        (B, T).
     """
 
     tokens: Packed
@@ -91,7 +94,7 @@ class MaskedSequences:
         return len(self.starts)
 
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
-        """Returns the batch of those samples, each masked by its key."""
+        """Returns a batch of the given samples. Each sample's key seeds its mask."""
         original = _windows(self.tokens, self.starts, samples, self.length - 2)
         batch = {}
         if self.echo:
@@ -109,10 +112,11 @@ class MaskedSequences:
 
 @dataclass(frozen=True)
 class CausalSequences:
-    """Each token predicts the next: {"tokens" (B, T), "targets" (B, T)}; `offsets` and `echo` as in MaskedSequences.
+    """Sequences for next-token prediction. A batch has "tokens" (B, T) and "targets" (B, T).
 
-    With a `separator`, the token between documents, a batch also has "documents" (B, T): the index of each token's
-    document within its sequence. A separator belongs to the next document, whose first token it predicts.
+    `offsets` and `echo` are as in MaskedSequences. `separator` is the token between documents. If it is given, a batch
+    also has "documents" (B, T): the index of each token's document within its sequence. A separator belongs to the next
+    document, whose first token it predicts.
     """
 
     tokens: Packed
@@ -130,7 +134,7 @@ class CausalSequences:
         return len(self.starts)
 
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
-        """Returns the batch of those samples, each with the echo of its key."""
+        """Returns a batch of the given samples. Each sample's key seeds its echo augmentation."""
         tokens = _windows(self.tokens, self.starts, samples, self.length + 1)
         if self.echo:
             tokens, _ = with_echo(tokens, keys, self.echo)
@@ -143,7 +147,11 @@ class CausalSequences:
 
 @dataclass(frozen=True)
 class RecallSequences:
-    """The examples of recall.py: {"tokens" (B, T), "at" (B, M) where each key recurs, "targets" (B, M) its value}."""
+    """The associative recall examples of recall.py.
+
+    A batch has "tokens" (B, T), the positions "at" (B, M) where the keys are queried, and their values "targets" (B,
+    M).
+    """
 
     tokens: Packed
     length: int
@@ -153,10 +161,10 @@ class RecallSequences:
         return len(self.tokens) // self.length
 
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
-        """Returns the batch of those samples, in which nothing is random."""
+        """Returns a batch of the given samples. `keys` is unused, because the batch involves no randomness."""
         tokens = np.asarray(self.tokens).reshape(-1, self.length)[samples].astype(np.int64)
         listed, rest = np.split(tokens, [2 * self.pairs], axis=1)
-        # Both are sorted by key, which lines them up. The fillers come first, and are cut off.
+        # Sorting both the queries and the values by key aligns them. Filler tokens sort first, and are dropped.
         at = 2 * self.pairs + rest.argsort(axis=1)[:, -self.pairs :]
         targets = np.take_along_axis(listed[:, 1::2], listed[:, 0::2].argsort(axis=1), axis=1)
         return {"tokens": torch.from_numpy(tokens), "at": torch.from_numpy(at), "targets": torch.from_numpy(targets)}
@@ -167,7 +175,7 @@ Sequences = TextSequences | RecallSequences
 
 
 def _windows(tokens: Packed, starts: np.ndarray | range, samples: np.ndarray, size: int) -> np.ndarray:
-    """Returns `size` tokens from the start of each sample (B,) on, as int64 (B, size)."""
+    """Returns the first `size` tokens of each of the samples (B,), as int64 (B, size)."""
     firsts = [starts[sample] for sample in samples.tolist()]
     if isinstance(tokens, FileTokens):
         return np.stack([np.asarray(tokens[first : first + size], dtype=np.int64) for first in firsts])
@@ -206,7 +214,7 @@ class Mixed:
         self._seed = seed
         for number, (length, n) in enumerate(zip(lengths, self.counts, strict=True)):
             if not length:
-                raise _part_too_small(number, "its training text is shorter than one sequence")
+                raise _part_too_small(number, "its training data is shorter than one sequence")
             if not n:
                 raise _part_too_small(number, f"its weight is less than one in {2 * BLOCK:,}")
         self._part_offsets = np.cumsum([0, *lengths])
@@ -239,7 +247,7 @@ class Mixed:
 
 
 def _block_counts(weights: Sequence[float]) -> list[int]:
-    """Returns how many of BLOCK samples each part gives; weights add up to 1, and the largest remainders round up."""
+    """Divides BLOCK samples among the parts by the largest remainder method. The weights must sum to 1."""
     exact = [weight * BLOCK for weight in weights]
     counts = [int(n) for n in exact]
     by_remainder = sorted(range(len(exact)), key=lambda number: counts[number] - exact[number])
@@ -254,33 +262,33 @@ def without_repeats(lengths: Sequence[int], weights: Sequence[float]) -> list[in
     Raises BadInput for an empty part.
     """
     if 0 in lengths:
-        raise _part_too_small(list(lengths).index(0), "its held-out text is shorter than one sequence")
+        raise _part_too_small(list(lengths).index(0), "its held-out data is shorter than one sequence")
     total = min(length / weight for length, weight in zip(lengths, weights, strict=True))
     return [max(1, int(total * weight + 1e-9)) for weight in weights]
 
 
 def _part_too_small(part: int, message: str) -> BadInput:
-    return BadInput(Problem(message, key=f"corpus.parts.{part}", hint="give more text, or leave the part out"))
+    return BadInput(Problem(message, key=f"corpus.parts.{part}", hint="give it more data, or leave the part out"))
 
 
 class TrainingStream:
-    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order, counted from position `first`."""
+    """An endless stream of batches. Batch p holds samples p*B .. p*B + B - 1 of the order, counted from `first`."""
 
     def __init__(self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None, first: int = 0):
         if len(sequences) < batch_size:
-            message = f"the training text gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
-            raise BadInput(Problem(message, hint="use more text, shorter sequences or smaller batches"))
+            message = f"the training data gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
+            raise BadInput(Problem(message, hint="use a larger corpus, shorter sequences or smaller batches"))
         self.sequences = sequences
         self.batch_size = batch_size
         self.seed = seed
         self.first = first
-        # Token files may hold billions of sequences, too many for Shuffled's table.
+        # Token files may hold billions of sequences, too many for Shuffled to store their permutation.
         shuffled = Computed if isinstance(sequences.tokens, FileTokens) else Shuffled
         self.order = order or shuffled(len(sequences), seed)
         self._rows = range(batch_size)
 
     def shard(self, part: int, parts: int) -> None:
-        """Restricts each batch to its rows for process number `part` of `parts`, which must divide the batch."""
+        """Restricts each batch to the rows of rank `part` of `parts` processes. `parts` must divide the batch size."""
         n_rows = self.batch_size // parts
         self._rows = range(part * n_rows, (part + 1) * n_rows)
 
@@ -288,14 +296,14 @@ class TrainingStream:
         return map(self.batch, count())
 
     def batch(self, number: int) -> Batch:
-        """Returns a batch by its number, in any order."""
+        """Returns the batch with this number. Batches can be requested in any order."""
         drawn = [self.order.at(self.first + number * self.batch_size + row) for row in self._rows]
         samples = np.array([sample for _, sample in drawn])
         return self.sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
 
 
 def fixed_batches(sequences: Sequences, batch_size: int, limit: int | None = None) -> Iterator[Batch]:
-    """Yields up to `limit` sequences spread over the text. Selection, order and masks are the same for every run.
+    """Yields up to `limit` sequences from the whole split. Selection, order and masks are the same for every run.
 
     No sequence is dropped: the last batch may be smaller.
     """
@@ -313,7 +321,7 @@ def _fixed_order(sequences: Sequences) -> Iterable[int]:
 
 @dataclass(frozen=True)
 class Split:
-    """Training and held-out sequences; `order` is that of a mixture's training sequences."""
+    """Training and held-out sequences. For a mixture, `order` is the order of the training sequences."""
 
     train: Sequences
     validation: Sequences
@@ -321,20 +329,21 @@ class Split:
 
 
 def sequences_for(recipe: Recipe, data: TokenData) -> Split:
-    """Cuts both splits into sequences. A mixture validates on its largest weighted sample without repeats.
+    """Cuts both splits into sequences.
 
-    Raises BadInput when the tokenizer does not suit the model, or a split is shorter than one sequence.
+    The validation set of a mixture is the largest sample that follows the weights and repeats no sequence. Raises
+    BadInput if the tokenizer does not suit the model, or a split is shorter than one sequence.
     """
     if recipe.corpus.source == "recall":
         length, pairs = recipe.batch.length, recipe.corpus.pairs
         return Split(RecallSequences(data.train, length, pairs), RecallSequences(data.validation, length, pairs))
     train = cut(recipe, data.tokenizer_file, data.train)
-    train = replace(train, echo=recipe.batch.echo)  # held-out text stays plain
+    train = replace(train, echo=recipe.batch.echo)  # the validation data is not augmented
     validation = cut(recipe, data.tokenizer_file, data.validation)
     if "parts" not in data.facts:
         if len(validation) == 0:
             sizes = f"{len(data.validation):,} tokens, and batch.length is {recipe.batch.length:,}"
-            message = f"the held-out text is shorter than one sequence: it has {sizes}"
+            message = f"the held-out data is shorter than one sequence: it has {sizes}"
             raise BadInput(Problem(message, hint=_how_to_hold_out_more(recipe, data)))
         return Split(train, validation)
     starts = _starts_by_part(train, data.spans("train"))
@@ -346,19 +355,19 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
 
 
 def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
-    """Returns a hint, which names a fraction only if that holds out a sequence and leaves a batch to train on."""
+    """Returns a hint. It suggests a fraction only if that holds out a sequence and leaves a batch to train on."""
     files = data.facts["corpus"].get("files", ())
     if validation_files([Path(file["path"]) for file in files]):
         return "give a longer validation file, or lower batch.length"
     n_tokens = len(data.train) + len(data.validation)
     per_sequence = recipe.batch.length + 1
     per_batch = recipe.batch.sequences // recipe.batch.accumulate * per_sequence
-    # Whole documents are held out, so their share may miss the fraction by the tolerance, either way.
+    # Whole documents are held out, so the actual fraction may be off by a factor of TOLERANCE in either direction.
     fraction = math.ceil(100 * TOLERANCE * per_sequence / n_tokens) / 100
     if recipe.validation.fraction < fraction < 0.5 and n_tokens * (1 - TOLERANCE * fraction) >= per_batch:
         return f"raise validation.fraction to {fraction:g}, or lower batch.length"
-    more = "raise corpus.max_tokens" if getattr(recipe.corpus, "max_tokens", None) else "give more text"
-    return f"all the text has {n_tokens:,} tokens: {more}, or lower batch.length"
+    more = "raise corpus.max_tokens" if getattr(recipe.corpus, "max_tokens", None) else "use a larger corpus"
+    return f"the whole corpus has {n_tokens:,} tokens: {more}, or lower batch.length"
 
 
 def _starts_by_part(sequences: TextSequences, spans: Sequence[slice]) -> list[np.ndarray]:
@@ -379,7 +388,7 @@ def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> TextSequences:
     if recipe.model.family == "gpt":
         separator = end_of_text_id(tokenizer)
         if separator is None:
-            message = "only a tokenizer with an end-of-text token keeps documents apart"
+            message = "separating documents needs a tokenizer with an end-of-text token"
             raise BadInput(Problem(message, key="batch.separate_documents", hint="tokenizer.kind: byte_bpe"))
         return CausalSequences(tokens, length, separator)
     specials = encoder_specials(tokenizer)
@@ -391,11 +400,12 @@ def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> TextSequences:
     return MaskedSequences(tokens, length, cls, sep, masking)
 
 
-def split_batches(batches: list[Batch], pieces: int) -> list[Batch]:
-    """Each micro-batch as that many smaller ones, in order."""
-    if pieces == 1:
+def split_batches(batches: list[Batch], n_splits: int) -> list[Batch]:
+    """Splits each micro-batch into `n_splits` smaller micro-batches, keeping the order of the rows."""
+    if n_splits == 1:
         return batches
     smaller = []
     for batch in batches:
-        smaller += [{key: value.chunk(pieces)[piece] for key, value in batch.items()} for piece in range(pieces)]
+        for index in range(n_splits):
+            smaller.append({key: value.chunk(n_splits)[index] for key, value in batch.items()})
     return smaller

@@ -1,4 +1,4 @@
-"""Measures how much of a tokenised text is in a corpus' training tokens, where those cannot be changed any more."""
+"""Measures how much of a tokenised dataset occurs in training tokens that can no longer be decontaminated."""
 
 from collections.abc import Iterator
 
@@ -12,23 +12,23 @@ from actbench.data.tokens.token_files import Packed
 from actbench.data.tokens.tokenizer import end_of_text_id, vocabulary_size
 from actbench.messages import NOTICE, log
 
-SLOW_TOKENS = 200_000_000  # searching more takes long enough for a message
-_END = "\0"  # spells the end-of-text token
+SLOW_TOKENS = 200_000_000  # searching more tokens than this is slow enough to log a message
+_END = "\0"  # stands for the end-of-text token in decoded text
 # Byte-level BPE's line feed is restored. Its space, tab and carriage return are dropped, as is SentencePiece's space.
 _WITHOUT_SPACES = str.maketrans("\u010a", "\n", "\u0120\u0109\u010d\u2581")
 
 
 def share_in_training(text: Packed, train: Packed, tokenizer: Tokenizer, *, ignore_boilerplate: bool = False) -> float:
-    """Returns the share of the text that the training tokens have, as `HeldOutText.search`. Both are 1-D."""
+    """Returns the fraction of `text` that occurs in `train` (see `HeldOutText.search`). Both are 1-D token ids."""
     if len(train) > SLOW_TOKENS:
-        log.log(NOTICE, f"searching {len(train):,} training tokens for held-out text")
+        log.log(NOTICE, f"searching {len(train):,} training tokens for held-out data")
     spellings = _spellings(tokenizer)
     held_out = HeldOutText(_documents(text, spellings))
     return held_out.search(_documents(train, spellings), ignore_boilerplate=ignore_boilerplate)
 
 
 def _spellings(tokenizer: Tokenizer) -> np.ndarray:
-    """Returns each id's letters (vocabulary,). Unlike the ids, they stay the same when a text's spacing changes."""
+    """Returns each token's characters, shape (vocabulary,). Unlike ids, characters do not depend on the spacing."""
     is_wordpiece = isinstance(tokenizer.model, models.WordPiece)
     spellings = np.full(vocabulary_size(tokenizer), "", object)
     for token, number in tokenizer.get_vocab().items():

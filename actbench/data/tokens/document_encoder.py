@@ -1,4 +1,4 @@
-"""Encodes documents of any length to tokens: in blocks that are cut between words, and with a cache of words."""
+"""Tokenises documents of any length. Long documents are split at word boundaries, and words' tokens are cached."""
 
 import re
 from array import array
@@ -17,12 +17,12 @@ _CUT = re.compile(r"(?<=\S)[ \n](?=\S)")
 _RARE_CUT = re.compile(
     r"(?<=\S)[ \t\r\n\u3000]|(?<=[\u3001\u3002\uff01\uff0c\uff1f])(?=[\u3041-\u3096\u30a1-\u30fa\u4e00-\u9fff])"
 )
-# This one may change a token at the cut. That is better than running out of memory on millions of characters.
+# `_LAST_CUT` may change a token at the cut. That is better than running out of memory on millions of characters.
 _LAST_CUT = re.compile(r"(?<=[\u3001\u3002\uff01\uff0c\uff1f])")
 
 
 def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
-    """Yields a document in blocks that keep its tokens: encoding a long text at once needs too much memory."""
+    """Yields a document in blocks, cut where that changes no token. Encoding it at once could exhaust the memory."""
     parts = _in_small_parts(blocks)
     text = ""
     while True:
@@ -42,7 +42,7 @@ def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
 
 
 def _in_small_parts(blocks: Iterable[str]) -> Iterator[str]:
-    """Divides a huge block, whose rest would otherwise be copied at every cut."""
+    """Splits up huge blocks, because otherwise the remainder of a block would be copied at every cut."""
     for block in blocks:
         for start in range(0, len(block), SEARCHED):
             yield block[start : start + SEARCHED]
@@ -51,7 +51,7 @@ def _in_small_parts(blocks: Iterable[str]) -> Iterator[str]:
 # Words whose tokens do not depend on the text around them. ASCII punctuation is a word of its own, so that "word," and
 # "word" are not cached twice; but not the apostrophe, because GPT-2 has words like 's.
 _MARK = r"[!-&(-/:-@\[-`{-~]"
-_PLAIN = r"[A-Za-z0-9]"  # no other letter: an accent might follow
+_PLAIN = r"[A-Za-z0-9]"  # ASCII only, because a combining accent might follow another letter
 
 
 def _space_and_word(not_spaces: str) -> tuple[str, str]:
@@ -84,7 +84,7 @@ class Encoder(dict[str, bytes]):
 
     def __init__(self, tokenizer: Tokenizer, *, ends: bool = True):
         super().__init__()
-        tokenizer.encode_special_tokens = True  # documents are split at their end marks before; the rest is text
+        tokenizer.encode_special_tokens = True  # documents are already split at end marks; encode the rest as text
         separator = end_of_text_id(tokenizer) if ends else None
         self.dtype = token_type(tokenizer)
         self._end = b"" if separator is None else np.array(separator, self.dtype).tobytes()
@@ -92,12 +92,12 @@ class Encoder(dict[str, bytes]):
         self._word = word_pattern(tokenizer)
 
     def document(self, blocks: Iterable[str]) -> Iterator[bytes]:
-        """Yields a document's tokens, some at a time."""
+        """Yields a document's tokens in blocks."""
         yield from map(self.encode, cut_between_words(blocks))
         yield self._end
 
     def encode(self, text: str) -> bytes:
-        """Returns a text's tokens, without special ones."""
+        """Returns a text's tokens, without special tokens."""
         if self._word is None:
             return self._encode(text)
         if len(self) > _MAX_WORDS:
@@ -119,7 +119,7 @@ class Encoder(dict[str, bytes]):
 
 
 def word_pattern(tokenizer: Tokenizer) -> re.Pattern[str] | None:
-    """Returns the pattern of words that have the same tokens in every text; None where there is no such pattern."""
+    """Returns a regex for words whose tokens do not depend on their context, or None if the tokenizer has none."""
     has_dropout = isinstance(tokenizer.model, models.BPE) and tokenizer.model.dropout  # a word has many encodings
     if has_dropout or not all(token.special for token in tokenizer.get_added_tokens_decoder().values()):
         return None  # an added token may hold a space

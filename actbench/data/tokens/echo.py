@@ -1,9 +1,10 @@
-"""The echo: a sequence becomes a pair of texts, of which the second repeats pieces of the first.
+"""The echo augmentation: turns a sequence into a text pair, in which the second text repeats spans of the first.
 
-A token of such a piece can be read off the other text, so a BERT learns to compare two texts, and a decoder to copy.
-Plain text teaches that to large models only. The echo is actbench's: neither RAFT nor PolyCom has it.
+A token in such a span can be predicted from the other text, so a BERT learns to compare two texts, and a GPT learns to
+copy. Without the augmentation, only large models learn this. It is specific to actbench: neither RAFT nor PolyCom uses
+it.
 
-Shapes: B batch, T tokens of a sequence, without a BERT's [CLS] and last [SEP].
+Shapes: B batch, T tokens per sequence, without a BERT's [CLS] and final [SEP].
 """
 
 from collections.abc import Sequence
@@ -12,16 +13,16 @@ import numpy as np
 
 from actbench.data.keys import keyed_generators
 
-SHORTEST_PIECE, LONGEST_PIECE = 3, 8  # tokens
+SHORTEST_PIECE, LONGEST_PIECE = 3, 8  # the length of a copied span, in tokens
 
 
 def with_echo(
     tokens: np.ndarray, keys: Sequence[tuple[object, ...]], probability: float, sep_id: int | None = None
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Makes each row of the tokens (B, T) a pair with that probability. Returns them and their segments (B, T).
+    """Turns each row of `tokens` (B, T) into a pair with the given probability. Returns tokens and segment ids (B, T).
 
-    A row is cut at a token in its middle third, which becomes [SEP] if there is a `sep_id`. Pieces of the text before
-    the cut overwrite some of the rest. A row's random numbers depend on its key alone.
+    A row is split at a token in its middle third, which becomes [SEP] if `sep_id` is given. Spans from before the split
+    then overwrite part of the rest. A row's random numbers depend only on its key.
     """
     T = tokens.shape[1]
     pairs = tokens.copy()
@@ -33,13 +34,13 @@ def with_echo(
         if sep_id is not None:
             pairs[row, cut] = sep_id
         segments[row, cut + 1 :] = 1
-        _repeat_pieces(pairs[row, :cut], pairs[row, cut + 1 :], random)
+        _copy_spans(pairs[row, :cut], pairs[row, cut + 1 :], random)
     return pairs, segments
 
 
-def _repeat_pieces(first: np.ndarray, second: np.ndarray, random: np.random.Generator) -> None:
-    """Cuts the second text into pieces, and overwrites some of them with pieces of the first."""
-    # The share differs from pair to pair, so it pays to judge how alike two texts are. Its mean is 2/3.
+def _copy_spans(first: np.ndarray, second: np.ndarray, random: np.random.Generator) -> None:
+    """Divides `second` into spans, and overwrites some of them in place with random spans of `first`."""
+    # The copied fraction (mean 2/3) varies between pairs, so the model gains from estimating how similar the texts are.
     share = np.sqrt(random.random())
     start = 0
     while start < len(second):

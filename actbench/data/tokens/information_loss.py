@@ -1,4 +1,4 @@
-"""What a tokenizer loses of a text: characters that it does not know, case, white space, accents and other marks."""
+"""Measures what a tokenizer loses: unknown characters, case, white space, accents and other combining marks."""
 
 import re
 import unicodedata
@@ -16,24 +16,25 @@ from actbench.data.tokens.tokenizer import drops_characters, encoder_specials
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
 
-TOLERATED_UNKNOWN = 0.01  # share of a text that the tokenizer does not know, above which the user is told
-MAX_UNKNOWN = 0.2  # above this share, a loss mostly says how well the model predicts [UNK]
-NEGLIGIBLE = 0.001  # share of a text that may be lost. An English text's loan words lose fewer marks
+TOLERATED_UNKNOWN = 0.01  # a larger fraction of unknown tokens gives a warning
+MAX_UNKNOWN = 0.2  # above this fraction, the loss mostly measures how well the model predicts [UNK]
+NEGLIGIBLE = 0.001  # a smaller lost fraction is ignored. The accents of loan words in English stay below it
 
 _NOT_ASCII = re.compile(r"[^\x00-\x7f]")
 
 
 class RemovedMarks(TypedDict):
-    """The share of a text's characters that lose a mark, and in words what happens to the commonest of them."""
+    """The fraction of characters that lose a combining mark, and a description of the most frequent case."""
 
     share: float
     example: str
 
 
 def unknown_share(tokenizer: Tokenizer, tokens: Packed, n_bytes: int | None = None) -> float:
-    """Returns the share of [UNK] among the tokens.
+    """Returns the fraction of the tokens that are [UNK].
 
-    A tokenizer that has no [UNK] may skip characters instead. That share is found if the text's `n_bytes` are given.
+    A tokenizer without [UNK] may drop characters instead. If `n_bytes`, the size of the original text, is given, the
+    fraction of dropped bytes is returned for such a tokenizer.
     """
     if n_bytes and drops_characters(tokenizer):
         return max(0.0, 1 - text_bytes(tokenizer, tokens) / n_bytes)
@@ -45,20 +46,20 @@ def unknown_share(tokenizer: Tokenizer, tokens: Packed, n_bytes: int | None = No
 
 
 def may_lose_text(tokenizer: Tokenizer) -> bool:
-    """Returns whether there are texts of which the tokenizer loses something."""
-    probe = "\N{CJK UNIFIED IDEOGRAPH-2A6A5}"  # which no vocabulary has
+    """Returns whether the tokenizer is lossy for some inputs."""
+    probe = "\N{CJK UNIFIED IDEOGRAPH-2A6A5}"  # a character too rare for any vocabulary
     is_kept = probe in tokenizer.decode(tokenizer.encode(probe, add_special_tokens=False).ids)
     return not is_kept or drops_characters(tokenizer) or bool(ignored_differences(tokenizer))
 
 
 def lost_parts(tokenizer: Tokenizer, unknown: float) -> list[str]:
-    """Names what the tokenizer loses of a text with this `unknown_share`. A model pays no bits for that."""
+    """Lists what the tokenizer loses, given a corpus' `unknown_share`. The model spends no bits on predicting these."""
     lost = ignored_differences(tokenizer)
     return [*lost, "unknown characters"] if unknown > NEGLIGIBLE else lost
 
 
 def ignored_differences(tokenizer: Tokenizer) -> list[str]:
-    """Names what two texts may differ in and still get the same tokens: any of case, accents and white space."""
+    """Lists which of case, accents and white space the tokenizer ignores."""
 
     def are_same(first: str, second: str) -> bool:
         return bool(tokenizer.encode(first).ids == tokenizer.encode(second).ids)
@@ -72,9 +73,9 @@ def ignored_differences(tokenizer: Tokenizer) -> list[str]:
 
 
 def removed_marks(tokenizer: Tokenizer, texts: Iterable[str]) -> RemovedMarks | None:
-    """Measures the marks that the tokenizer removes from the texts; None if they are too few to matter.
+    """Measures the combining marks that the tokenizer removes from the texts. Returns None if they are negligible.
 
-    An uncased BERT's removes every non-spacing mark: accents, but also the voicing of Japanese and vowels of Hindi.
+    An uncased BERT tokenizer removes every non-spacing mark: accents, but also Japanese voicing marks and Hindi vowels.
     """
     if tokenizer.normalizer is None:
         return None
@@ -112,8 +113,8 @@ def warn_of_marks(marks: RemovedMarks | None, subject: str, hint: str) -> None:
 
 
 def check_packed_text(facts: Mapping[str, Any], title: str) -> None:
-    """Says what the tokenizer loses of a packed text. Raises BadInput if it does not know much of either split."""
-    warn_of_marks(facts.get("removed_marks"), title, "a cased one keeps them")
+    """Warns about what the tokenizer loses of a packed corpus. Raises BadInput if much of either split is unknown."""
+    warn_of_marks(facts.get("removed_marks"), title, "a cased tokenizer keeps them")
     shares = {title: facts.get("unknown", 0.0), f"held-out {title}": facts.get("unknown_held_out", 0.0)}
     subject = max(shares, key=shares.__getitem__)
     message = f"{shares[subject]:.1%} are unknown to the tokenizer"

@@ -1,4 +1,4 @@
-"""A random order that is computed one position at a time, for more samples than a table of them should hold."""
+"""A random permutation that is computed one position at a time, for datasets too large to store a permutation of."""
 
 import hashlib
 
@@ -6,10 +6,10 @@ ROUNDS = 6
 
 
 def shuffled_index(index: int, n: int, *key: object) -> int:
-    """Returns the entry at an index of a permutation of range(n) that depends on `key` alone.
+    """Returns element `index` of a permutation of range(n) that depends only on `key`.
 
-    A Feistel network permutes the numbers of an even count of bits. It is applied until the result is below n: fewer
-    than four times on average, which is known as cycle walking.
+    A Feistel network permutes the integers with a given, even number of bits. It is applied repeatedly until the result
+    is below n (cycle walking), which takes fewer than four applications on average.
     """
     half_bits = ((n - 1).bit_length() + 1) // 2
     mask, prefix = (1 << half_bits) - 1, "/".join(map(str, key))
@@ -24,7 +24,7 @@ def shuffled_index(index: int, n: int, *key: object) -> int:
 
 
 class Computed:
-    """An endless order of n samples, reshuffled every epoch, that takes no memory."""
+    """An endless order of n samples, reshuffled every epoch, in constant memory."""
 
     def __init__(self, n: int, *key: object):
         self._n, self._key = n, key

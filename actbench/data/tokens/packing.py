@@ -1,10 +1,12 @@
-"""Packs a corpus into two token files in the cache: train.bin and validation.bin.
+"""Tokenises a corpus, and packs it into two files in the cache: train.bin and validation.bin.
 
-The documents are read into shards (corpus/shards.py) and some are held out (corpus/split.py). A tokenizer is loaded, or
-trained on the others (tokenizer_training.py). Copies of held-out text are removed from the training documents
-(corpus/decontamination.py), and each split's tokens are streamed into its file. The parts of a mixture follow one
-another in both files, whatever their weights: batches choose among them (see batches.Mixed). Files of token ids need no
-packing (token_corpus.py).
+1. The documents are read into shards (corpus/shards.py), and some are held out (corpus/split.py).
+2. A tokenizer is loaded, or trained on the training documents (tokenizer_training.py).
+3. Copies of held-out data are removed from the training documents (corpus/decontamination.py).
+4. Each split's tokens are streamed into its file.
+
+The parts of a mixture are concatenated in both files, regardless of their weights. The weights are applied when batches
+are sampled (see batches.Mixed). Files of token ids need no packing (token_corpus.py).
 """
 
 import hashlib
@@ -52,10 +54,10 @@ from actbench.data.tokens.tokenizer_training import train_and_tokenise
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.messages import log, muted
 
-FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHE_FORMAT = 8  # raise with every change that alters the tokens of some
+FORMAT = 1  # part of a run's identity: increment with every change that alters the tokens of all corpora
+CACHE_FORMAT = 8  # increment with every change that alters the tokens of some corpora
 TOKENIZER_FILE = "tokenizer.json"
-SAMPLE_BYTES = 16 << 20  # about this much of a text is searched for marks that the tokenizer removes
+SAMPLE_BYTES = 16 << 20  # about this much of a corpus is searched for diacritics that the tokenizer removes
 SPLITS = ("train", "validation")
 
 
@@ -65,11 +67,11 @@ class TokenData:
 
     train, validation: 1-D memory-mapped uint16 or uint32 token ids of the split's documents, in order.
         Byte-level BPE puts the end-of-text token after each document; WordPiece puts nothing between them.
-        Of token files, these are FileTokens.
+        For a corpus of token files, these are FileTokens.
     tokenizer_file: the tokenizer.json in the cache.
-    hash: sha256 over everything that decides the tokens.
-    facts: what a run records about them.
-    built: it was packed just now, not read from the cache.
+    hash: sha256 over everything that determines the tokens.
+    facts: the metadata that a run records about the tokens.
+    built: True if the corpus was packed just now, False if it was found in the cache.
     """
 
     train: Packed
@@ -81,7 +83,7 @@ class TokenData:
 
     @property
     def weights(self) -> list[float]:
-        """The weight of each part. A corpus that is no mixture has one part."""
+        """The weight of each part. A corpus that is not a mixture has one part."""
         if "parts" not in self.facts:
             return [1.0]
         return [part["weight"] for part in self.facts["parts"]]
@@ -95,14 +97,14 @@ class TokenData:
 
 
 class ValidationSet(NamedTuple):
-    """A text's tokens, 1-D and on disk, and what a run records about them."""
+    """A validation set's tokens (1-D, on disk), and the metadata that a run records about them."""
 
     tokens: Packed
     facts: SetFacts
 
 
 def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
-    """Packs a recipe's corpus, and its validation sets by name. Raises as `prepare`."""
+    """Packs a recipe's corpus and its named validation sets. Raises the same errors as `prepare`."""
     if isinstance(recipe.corpus, RecallCorpus):
         tokenizing.check_size(recipe.tokenizer)
         return _token_data(pack_examples(recipe, recipe.corpus)), {}
@@ -117,7 +119,7 @@ def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, 
         return rewriting_problems(lambda problem: replace(problem, key=f"validation.sets.{name}"))
 
     for name, text in recipe.validation.sets.items():
-        if isinstance(text, FilesCorpus):  # reports a missing file before the corpus takes its time
+        if isinstance(text, FilesCorpus):  # reports a missing file before the slow packing of the corpus
             with under_set(name):
                 open_source(text)
     corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, jobs)
@@ -133,7 +135,10 @@ def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, 
 
 
 def _check_is_held_out(text: ValidationSet, corpus: TokenData) -> None:
-    """Raises BadInput if the corpus trains on the text. Removing it from there would make a set change the run."""
+    """Raises BadInput if a validation set overlaps the training data.
+
+    The overlap is not removed from the training data, because adding a validation set must not change the run.
+    """
 
     def search() -> str:
         return str(share_in_training(text.tokens, corpus.train, tokenizing.load(corpus.tokenizer_file)))
@@ -141,7 +146,7 @@ def _check_is_held_out(text: ValidationSet, corpus: TokenData) -> None:
     share = float(cache.memoized([corpus.hash, text.facts["hash"], "share of a set"], search))
     if share > TOLERATED_SHARE:
         hint = "take it out of the corpus, or hold it out there as a valid.txt beside train.txt"
-        raise BadInput(Problem(f"{share:.0%} of this text is in the corpus' training data", hint=hint))
+        raise BadInput(Problem(f"{share:.0%} of this validation set is in the corpus' training data", hint=hint))
 
 
 def prepare(
@@ -153,7 +158,7 @@ def prepare(
 ) -> TokenData:
     """Returns the corpus' tokens, from the cache or packed now by `jobs` processes.
 
-    `document_characters` replaces the limit up to which a document is read under `max_tokens`.
+    `document_characters` overrides the length at which a document is truncated if `max_tokens` is set.
     Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
     dies or a connection is lost.
     """
@@ -181,7 +186,7 @@ def prepare(
         if cleaned and loaded:
             for part in cleaned:
                 part.read(loaded)
-        elif cleaned:  # the first tokenizer has seen held-out text
+        elif cleaned:  # the first tokenizer was trained on held-out data
             tokenizer, learnt_from = train_and_tokenise(settings, cleaned, work / f"decontaminated-{TOKENIZER_FILE}")
         return _write_splits(cleaned or parts, tokenizer, folder) | {"tokenizer_learnt_from": learnt_from}
 
@@ -189,13 +194,13 @@ def prepare(
 
 
 def source_facts(corpus: Corpus) -> list[dict[str, Any]]:
-    """Returns where the text of each part of a corpus is from, without reading it. Raises BadInput as `prepare`."""
+    """Returns the origin of each part of a corpus, without reading its documents. Raises BadInput like `prepare`."""
     with muted():
         return [part.source.facts for part in _open(corpus, ())]
 
 
 def cached_tokens(tokens_hash: str) -> TokenData | None:
-    """Returns the packed corpus with this `hash`, if the cache has it. Its facts do not say where its text is from."""
+    """Returns the packed corpus with this `hash`, if it is cached. Its facts do not include the corpus' origin."""
     for name, folder in cache.folders().items():
         entry = cache.open_entry(folder) if name.startswith("tokens/") else None
         if entry and entry.facts.get("hash") == tokens_hash and cache.open_entry(folder, verify=True):
@@ -204,7 +209,7 @@ def cached_tokens(tokens_hash: str) -> TokenData | None:
 
 
 def needs_download(recipe: Recipe) -> bool:
-    """Whether the recipe's text is on the hub, and its tokens are not in the cache. Raises BadInput as `prepare`."""
+    """Whether the recipe's corpus is on the hub, and its tokens are not cached. Raises BadInput like `prepare`."""
     if not isinstance(recipe.corpus, HubCorpus):
         return False
     if not was_opened(recipe.corpus):
@@ -215,7 +220,7 @@ def needs_download(recipe: Recipe) -> bool:
 
 
 def _given_tokenizer(settings: TokenizerSection) -> Tokenizer | None:
-    """None if one is to be trained."""
+    """Loads the tokenizer that the recipe names. Returns None if a tokenizer is to be trained instead."""
     if settings.file is None:
         tokenizing.check_size(settings)
         return None
@@ -285,12 +290,12 @@ def cached_tokenizer(tokenizer: Tokenizer, owner: str) -> Path:
 
 
 def _prepare_set(corpus: Corpus, tokenizer: Tokenizer) -> ValidationSet:
-    """Packs all documents of a text into one file, text.bin. Token files are used in place."""
+    """Packs all documents of a validation set into one file, text.bin. Token files are used in place."""
     parts = _open(corpus, tokenizing.end_marks(tokenizer))
     key = {"tokenizer_sha256": _sha256(tokenizing.identity(tokenizer))}
     source = parts[0].source
     if source.token_files:
-        files = token_corpus.checked_files(source, tokenizer, "the corpus' tokenizer must have made it")
+        files = token_corpus.checked_files(source, tokenizer, "it must have been encoded with the corpus' tokenizer")
         tokens = FileTokens.of(files)
         identity = {"text_sha256": _sha256(source.key["files"]), **key}
         facts = {"hash": _sha256(identity), **identity, "tokens": len(tokens), "corpus": source.facts}
@@ -329,10 +334,10 @@ def _open(corpus: Corpus, marks: Sequence[str], fraction: float = -math.inf, job
         return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs)
 
     if isinstance(corpus, CheckpointCorpus):
-        message = f"the text that {corpus.checkpoint} was trained on is not known"
+        message = f"the corpus that {corpus.checkpoint} was trained on is not known"
         raise BadInput(Problem(message, key="corpus.source", hint="actbench runs import-hf imports such a model"))
     if isinstance(corpus, RecallCorpus):
-        raise BadInput(Problem("the examples of associative recall are not a text", key="corpus.source"))
+        raise BadInput(Problem("the examples of associative recall are not a text corpus", key="corpus.source"))
     if isinstance(corpus, MixtureCorpus):
         total = sum(part.weight for part in corpus.parts)
         return [open_part(part, f"corpus.parts.{i}", part.weight / total) for i, part in enumerate(corpus.parts)]
@@ -340,7 +345,7 @@ def _open(corpus: Corpus, marks: Sequence[str], fraction: float = -math.inf, job
 
 
 def _folder(kind: str, parts: list[ShardedCorpus], key: dict[str, Any], *, weighted: bool = False) -> Path:
-    """Where the cache keeps the parts' tokens. Weights count only if a tokenizer is trained on a mixture."""
+    """Returns the cache folder of the parts' tokens. Weights matter only if a tokenizer is trained on a mixture."""
     listed = []
     for part in parts:
         weight = part.weight if weighted else None
@@ -359,7 +364,7 @@ def _fetch(
         part.folder = cache.work_folder(folder) / f"part-{number}"
     entry = cache.fetch(folder, build, title)
     check_packed_text(entry.facts, title)
-    # The entry may have been packed from the same text in other files, or with other weights.
+    # The entry may have been packed from the same data in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]
     corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
     for part, facts in zip(parts, entry.facts.get("parts", ()), strict=False):
@@ -392,13 +397,13 @@ def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path
     if len(parts) > 1:
         facts["parts"] = []
         for number, part in enumerate(parts):
-            its_sizes = {split: sizes[split][number] for split in SPLITS}
-            facts["parts"].append({"weight": part.weight, "splits": its_sizes})
+            part_sizes = {split: sizes[split][number] for split in SPLITS}
+            facts["parts"].append({"weight": part.weight, "splits": part_sizes})
     return facts
 
 
 def _identity(parts: list[ShardedCorpus], tokenizer: Tokenizer) -> dict[str, Any]:
-    """Returns all that decides the tokens. Its hash goes into the names of runs."""
+    """Returns everything that determines the tokens. Its hash is part of a run's name."""
     text_hashes = [part.text_sha256() for part in parts]
     identity = {
         "format": FORMAT,
@@ -428,7 +433,7 @@ def _token_facts(tokenizer: Tokenizer, file: Path, size: dict[str, int]) -> dict
 
 
 def _marks_facts(parts: list[ShardedCorpus], tokenizer: Tokenizer) -> dict[str, Any]:
-    """Looks for removed marks in a sample of each part, and returns those of the first part that has any."""
+    """Searches a sample of each part for diacritics that the tokenizer removes. Reports the first part with any."""
     for part in parts:
         stride = max(1, math.ceil(part.index["bytes"].sum() / SAMPLE_BYTES))
         blocks = chain.from_iterable(islice(part.texts(), len(part.index)))
@@ -449,6 +454,6 @@ def _name(parts: list[ShardedCorpus]) -> str:
 
 
 def _sha256(data: Any) -> str:
-    """Hashes a text, or other data as JSON."""
+    """Hashes a string directly, and any other data as JSON."""
     text = data if isinstance(data, str) else json.dumps(data, sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()

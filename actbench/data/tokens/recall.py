@@ -1,6 +1,6 @@
-"""Multi-query associative recall (MQAR; Arora et al. 2023, arXiv 2312.04927), as ReBased tests it.
+"""Multi-query associative recall (MQAR; Arora et al. 2023, arXiv 2312.04927), in the setup of the ReBased paper.
 
-An example lists pairs of a key and a value. Then each key recurs once, and the model must predict its value:
+An example lists key-value pairs. Then each key recurs once, and the model must predict its value:
 
     tokens    2 8 4 7   0 0 4 0 2 0
     targets                 7   8
@@ -22,20 +22,20 @@ from actbench.data.keys import keyed_generators
 from actbench.data.tokens.tokenizer import token_type
 from actbench.store.run import data_sha256
 
-FORMAT = 1  # part of a run's identity: raise with every change to the examples
+FORMAT = 1  # part of a run's identity: increment with every change to the examples
 FILLER = 0
-GAP_POWER = -0.99  # a key recurs in the t-th free place with a weight of t^GAP_POWER: mostly soon, as words do
+GAP_POWER = -0.99  # a key recurs at the t-th free position with weight t^GAP_POWER, so mostly soon, like words in text
 
 
 def examples(split: str, count: int, length: int, pairs: int, vocab_size: int) -> Iterator[np.ndarray]:
-    """Yields examples of `length` tokens. They are the same for every run's seed, as a text is."""
+    """Yields examples of `length` tokens. Like a corpus, they do not depend on the run's seed."""
     first_value = vocab_size // 2
     places = np.arange(2 * pairs, length - 1, 2)
     weights = np.arange(1, len(places) + 1) ** GAP_POWER
     for random in keyed_generators(("recall", split, number) for number in range(count)):
         keys = 1 + random.choice(first_value - 1, pairs, replace=False)
         values = first_value + random.choice(vocab_size - first_value, pairs, replace=False)
-        # Sorting exponential waiting times draws the places by their weights, without replacement.
+        # Sorting exponential waiting times samples the positions by their weights, without replacement.
         drawn = np.argsort(random.exponential(size=len(places)) / weights)[:pairs]
         example = np.full(length, FILLER)
         example[0 : 2 * pairs : 2] = keys
@@ -45,7 +45,7 @@ def examples(split: str, count: int, length: int, pairs: int, vocab_size: int) -
 
 
 def pack_examples(recipe: Recipe, corpus: RecallCorpus) -> cache.Entry:
-    """Returns the cache entry with the recipe's examples, which has the files and facts of a packed text."""
+    """Returns the cache entry with the recipe's examples. It has the same files and facts as a packed corpus."""
     length = recipe.batch.length
     vocab_size = recipe.tokenizer.vocab_size
     counts = {"train": corpus.examples, "validation": recipe.validation.sequences}
@@ -71,7 +71,7 @@ def pack_examples(recipe: Recipe, corpus: RecallCorpus) -> cache.Entry:
 
 
 def _number_tokenizer(vocab_size: int) -> Tokenizer:
-    """Reads "2 8 4" as these ids, so that a model can be prompted."""
+    """Returns a tokenizer that encodes "2 8 4" as the ids 2, 8 and 4, so that a model can be prompted."""
     vocabulary = {str(number): number for number in range(vocab_size)}
     tokenizer = Tokenizer(models.WordLevel(vocabulary, unk_token=str(FILLER)))
     tokenizer.pre_tokenizer = pre_tokenizers.WhitespaceSplit()

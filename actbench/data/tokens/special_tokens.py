@@ -1,8 +1,8 @@
-"""Which tokens start, end and pad a decoder's texts: as a checkpoint declares them, and as a run keeps them.
+"""Reads a causal LM's start, end and padding tokens from a checkpoint, and records them in its tokenizer.
 
-`transformers` declares them in files beside tokenizer.json. A run keeps that one file, so they are recorded inside it:
-as the named tokens of a post-processing step that adds nothing. They then follow the tokenizer into the cache, into
-worker processes and into every run that is trained further.
+`transformers` declares these tokens in files beside tokenizer.json. A run stores only tokenizer.json, so they are
+recorded inside it, as the named tokens of a post-processing step that adds no tokens. That way they stay with the
+tokenizer in the cache, in worker processes, and in every run that continues training.
 """
 
 import json
@@ -16,13 +16,13 @@ from tokenizers import Tokenizer, models, processors
 from actbench.errors import BadInput
 from actbench.files import read_object
 
-NAMED_IN = ("tokenizer_config.json", "special_tokens_map.json")  # the first that names a token counts
+NAMED_IN = ("tokenizer_config.json", "special_tokens_map.json")  # in order of precedence
 NUMBERED_IN = ("generation_config.json", "config.json")
 _BRACKETED = re.compile(r"<.+>|\[.+\]")
 
 
 class SpecialTokens(NamedTuple):
-    """A decoder's special tokens. `end` ends a document; generation also stops at `other_ends`, as in chat models."""
+    """A causal LM's special tokens. `end` ends a document. Generation also stops at `other_ends` (chat models)."""
 
     start: str | None = None
     end: str | None = None
@@ -36,7 +36,7 @@ class SpecialTokens(NamedTuple):
 
 
 def declared(folder: Path, tokenizer: Tokenizer) -> SpecialTokens:
-    """Returns the tokens that the `transformers` files in a folder declare, the tokenizer's files first."""
+    """Returns the tokens that a folder's `transformers` files declare. The tokenizer's files take precedence."""
     named = _settings(folder, NAMED_IN)
     numbered = _settings(folder, NUMBERED_IN)
     tokens = {}
@@ -45,7 +45,7 @@ def declared(folder: Path, tokenizer: Tokenizer) -> SpecialTokens:
         tokens[key] = candidates[0] if candidates else None
     start, end, padding = tokens.values()
     stops = _numbered(numbered, "eos_token_id", tokenizer)
-    # Ids that leave the end token out and name another role's token are a configuration's defaults.
+    # If the stop ids lack the end token, a start or padding token among them is just a default of the config.
     not_others = {end} if end in stops else {start, padding}
     return SpecialTokens(start, end, padding, tuple(token for token in stops if token not in not_others))
 
@@ -59,7 +59,7 @@ def _settings(folder: Path, names: tuple[str, ...]) -> list[dict[str, Any]]:
 
 
 def _named(settings: list[dict[str, Any]], key: str, tokenizer: Tokenizer) -> list[str]:
-    """Returns the tokens that the files give under a key, as far as the tokenizer has them."""
+    """Returns the tokens that the files give under `key`, skipping any that are not in the vocabulary."""
     tokens = []
     for file in settings:
         token = file.get(key)
@@ -73,7 +73,7 @@ def _named(settings: list[dict[str, Any]], key: str, tokenizer: Tokenizer) -> li
 def _numbered(settings: list[dict[str, Any]], key: str, tokenizer: Tokenizer) -> list[str]:
     """Returns the tokens whose ids the first file with this key gives.
 
-    A configuration that nobody filled in has default ids, so one that names an ordinary token does not count.
+    An id of an ordinary token is ignored, because it is a default that was left in the config.
     """
     value: Any = next((file[key] for file in settings if file.get(key) is not None), [])
     numbers = value if isinstance(value, list) else [value]
@@ -102,7 +102,7 @@ def recorded(tokenizer: Tokenizer) -> SpecialTokens | None:
 
 
 def record(tokenizer: Tokenizer, tokens: SpecialTokens | None) -> None:
-    """Writes the tokens into the tokenizer, in the place of earlier ones; None removes them. No encoding changes."""
+    """Records the tokens in the tokenizer, replacing earlier ones; None removes them. Encoding is not affected."""
     _, processor = _post_processing(tokenizer)
     if tokens is not None:
         entries = []
@@ -116,7 +116,7 @@ def record(tokenizer: Tokenizer, tokens: SpecialTokens | None) -> None:
 
 
 def _post_processing(tokenizer: Tokenizer) -> tuple[Any, Any]:
-    """Returns the step that `record` added and the tokenizer's own post-processor: JSON data, or None."""
+    """Returns the step that `record` added, and the tokenizer's original post-processor. Each is JSON data or None."""
     processor = _as_json(tokenizer.post_processor)
     steps = processor.get("processors") if processor else None
     if not steps or set(steps[0].get("special_tokens", ())) != set(SpecialTokens._fields):
@@ -126,6 +126,6 @@ def _post_processing(tokenizer: Tokenizer) -> tuple[Any, Any]:
 
 
 def _as_json(processor: processors.PostProcessor | None) -> Any:
-    holder = Tokenizer(models.BPE())  # writing a real tokenizer's vocabulary too would take a second
+    holder = Tokenizer(models.BPE())  # empty, because serialising a real vocabulary would take a second
     holder.post_processor = processor
     return json.loads(holder.to_str())["post_processor"]

@@ -1,4 +1,4 @@
-"""A corpus that is tokenised already. Its files stay where they are: the cache keeps only the tokenizer."""
+"""Opens a pre-tokenised corpus. Its files are read in place, and only the tokenizer is cached."""
 
 import math
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ from actbench.errors import BadInput, Problem
 from actbench.messages import muted
 
 DECODED_AT_ONCE = 1 << 16  # ids
-ENOUGH_TO_JUDGE = 2000  # ids. A shorter text may well have none of the rarer half of a vocabulary
+MIN_IDS_FOR_CHECK = 2000  # a smaller corpus may have no id in the upper half of the vocabulary by chance
 
 
 def has_token_files(corpus: FilesCorpus) -> bool:
@@ -45,22 +45,27 @@ def no_tokenizer(source: Source) -> BadInput:
 
 
 def checked_files(source: Source, tokenizer: Tokenizer, hint: str) -> list[TokenFile]:
-    """Opens a source's token files. Raises BadInput for a wrong length, and with `hint` for an id without a token."""
+    """Opens and validates a source's token files.
+
+    Raises BadInput for a file of the wrong length, and with `hint` if the ids do not match the tokenizer's vocabulary.
+    """
     size = vocabulary_size(tokenizer)
-    files = [open_token_file(path, size) for path in source.token_files]  # all lengths first, which takes no time
+    files = [open_token_file(path, size) for path in source.token_files]  # the cheap length checks come first
     for file in files:
         check_ids(file, size, hint)
     largest = max(file.largest_id() for file in files)
-    if 2 * largest < size and sum(file.length for file in files) >= ENOUGH_TO_JUDGE:
-        message = f"the largest id is {largest:,}, and the tokenizer has {size:,} tokens: another one made these ids"
+    if 2 * largest < size and sum(file.length for file in files) >= MIN_IDS_FOR_CHECK:
+        message = (
+            f"the largest id is {largest:,}, and the tokenizer has {size:,} tokens: another tokenizer made the ids"
+        )
         raise BadInput(Problem(message, source.name, hint=hint))
     return files
 
 
 def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) -> tuple[FileTokens, FileTokens]:
-    """Returns the ids to train on and to validate on.
+    """Returns the training ids and the validation ids.
 
-    Holds out the files named for validation; without any, the last `fraction` of the ids, as nanoGPT does.
+    Files with validation names are held out. If there are none, the last `fraction` of the ids is, as in nanoGPT.
     """
     if source.held_out:
         held_out = [files[number] for number in source.held_out]
@@ -72,9 +77,9 @@ def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) ->
 
 
 def check_held_out(source: Source, train: FileTokens, validation: FileTokens, tokenizer: Tokenizer, key: str) -> None:
-    """Raises BadInput if the training ids have the held-out text: files that are read in place cannot be cleaned.
+    """Raises BadInput if the held-out data occurs in the training ids. Files read in place cannot be decontaminated.
 
-    `key` stands for both splits in the cache.
+    `key` identifies the two splits in the cache.
     """
 
     def share_in(tokens: FileTokens) -> float:
@@ -87,14 +92,14 @@ def check_held_out(source: Source, train: FileTokens, validation: FileTokens, to
     for file, (start, stop) in zip(train.files, pairwise(train.bounds), strict=True):
         shares[file.path] = share_in(train[start:stop])
     worst = max(shares, key=shares.__getitem__)
-    message = f"{share:.0%} of the held-out tokens are in the training tokens too, above all in this file"
+    message = f"{share:.0%} of the held-out tokens are in the training tokens too, most of all in this file"
     raise BadInput(Problem(message, str(worst), "corpus.files", "leave it out, or write it again without them"))
 
 
 def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
-    """Returns whether the first ids have a token between documents, and makes it the tokenizer's end of text.
+    """Returns whether a separator token occurs among the first ids, and makes it the tokenizer's end-of-text token.
 
-    Files of Llama 3's or SentencePiece's ids put the start token before each document, and never have the end token.
+    Files tokenised for Llama 3 or with SentencePiece have the start token before each document, and no end token.
     """
     special = special_tokens(tokenizer)
     first_ids = np.asarray(tokens[:READ_AT_ONCE])
@@ -108,7 +113,7 @@ def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
 
 
 def text_bytes(tokenizer: Tokenizer, tokens: Packed) -> int:
-    """Returns the size in UTF-8 of the text that the ids stand for, without special tokens."""
+    """Returns the size of the decoded tokens in bytes of UTF-8, without special tokens."""
     n_bytes = 0
     for start in range(0, len(tokens), DECODED_AT_ONCE):
         ids = np.asarray(tokens[start : start + DECODED_AT_ONCE])

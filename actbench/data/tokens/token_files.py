@@ -1,8 +1,8 @@
-"""Files of token ids, as nanoGPT, llm.c and modded-nanogpt write them. They are read in place, a few ids at a time.
+"""Reads files of token ids in the formats of nanoGPT, llm.c and modded-nanogpt, in place and in small blocks.
 
-nanoGPT's are bare ids. Those of llm.c and modded-nanogpt begin with 256 little-endian int32: a magic number, a version,
-the number of ids, and zeros (karpathy/llm.c, dev/data/data_common.py). NumPy's .npy files are read too, and
-OLMo's, which have that name but hold bare ids.
+nanoGPT's files hold raw ids without a header. The files of llm.c and modded-nanogpt begin with 256 little-endian int32:
+a magic number, a version, the number of ids, and zeros (karpathy/llm.c, dev/data/data_common.py). NumPy's .npy files
+are supported too, as are OLMo's files, which are named .npy but hold raw ids.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from actbench.errors import BadInput, Problem, RunFailed, first_line
 from actbench.files import unreadable
 
 HEADER_BYTES = 1024
-# By magic number: the version, and the bytes that an id may have. Some forks write uint32 under the first.
+# By magic number: the version, and the possible bytes per id. Some forks write uint32 with the first magic number.
 HEADERS = {20240520: (1, (2, 4)), 20240801: (7, (4,))}
 NPY = b"\x93NUMPY"
 READ_AT_ONCE = 1 << 20  # ids
 
-_START = 4096  # bytes that tell ids from text, and the width of bare ids
-_HOLD_TEXT = (
+_START = 4096  # leading bytes that are read to distinguish ids from text, and to infer the dtype of raw ids
+_TEXT_SIGNATURES = (
     *(b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd", b"PK\x03\x04", b"PAR1", b"ARROW1"),
     *(codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE),
 )
@@ -45,11 +45,11 @@ def is_token_file(path: Path) -> bool:
         if not path.is_file():
             return False
         start = _start(path)
-    except OSError:  # which is reported when the file is read
+    except OSError:  # the error is reported later, when the file is read
         return False
     if start.startswith(NPY) or int.from_bytes(start[:4], "little") in HEADERS:
         return True
-    if path.suffix.lower() not in (".bin", ".npy") or start.startswith(_HOLD_TEXT):
+    if path.suffix.lower() not in (".bin", ".npy") or start.startswith(_TEXT_SIGNATURES):
         return False
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(start)  # its last character may be cut off
@@ -74,7 +74,7 @@ def _start(path: Path) -> bytes:
 
 @dataclass(frozen=True)
 class TokenFile:
-    """`length` ids of an unsigned `dtype` from the byte `offset` on, in a file that was last modified at `mtime_ns`."""
+    """A file with `length` ids of an unsigned `dtype`, starting at byte `offset`, last modified at `mtime_ns`."""
 
     path: Path
     dtype: np.dtype
@@ -83,9 +83,10 @@ class TokenFile:
     mtime_ns: int
 
     def read(self, start: int, stop: int) -> np.ndarray:
-        """Returns the ids (stop - start,). Raises RunFailed if the file is no longer as it was.
+        """Returns the ids from `start` to `stop`. Raises RunFailed if the file has changed or become unreadable.
 
-        A memory map would count all that was read as the process's memory, and keep every shard open.
+        No memory map is used, because it would count every page read towards the process's memory, and keep every shard
+        open.
         """
         try:
             with self.path.open("rb", buffering=0) as file:
@@ -104,13 +105,13 @@ class TokenFile:
             yield self.read(start, min(start + READ_AT_ONCE, self.length))
 
     def largest_id(self) -> int:
-        """Returns the largest id; reads the file once."""
+        """Returns the largest id. Cached on disk, because it reads the whole file."""
         key = [cache.file_sha256(self.path), self.dtype.str, "largest id"]
         return int(cache.memoized(key, lambda: str(max(block.max() for block in self.blocks()))))
 
 
 def open_token_file(path: Path, vocabulary_size: int) -> TokenFile:
-    """Reads a file's layout. Raises BadInput for one that cannot be read, is empty or has a wrong length."""
+    """Reads a token file's layout. Raises BadInput if the file is unreadable or empty, or has the wrong length."""
     try:
         start = _start(path)
         stat = path.stat()
@@ -126,23 +127,23 @@ def open_token_file(path: Path, vocabulary_size: int) -> TokenFile:
         offset = 0
     length, rest = divmod(stat.st_size - offset, dtype.itemsize)
     if rest:
-        raise _wrong_length(path, f"its {stat.st_size:,} bytes are no whole number of {dtype.name} token ids")
+        raise _wrong_length(path, f"its {stat.st_size:,} bytes are not a whole number of {dtype.name} token ids")
     if not length:
         raise _wrong_length(path, "holds no token ids")
     return TokenFile(path, dtype, offset, length, stat.st_mtime_ns)
 
 
 def _npy_layout(path: Path) -> tuple[np.dtype, int]:
-    """Returns the type and the offset. A signed type is read as unsigned, so a negative id is beyond any vocabulary."""
+    """Returns the dtype and byte offset. Signed ids are read as unsigned, so a negative id is out of range."""
     try:
         array = np.load(path, mmap_mode="r", allow_pickle=False)
     except (ValueError, EOFError) as error:
-        raise _wrong_length(path, f"is no whole array of token ids: {first_line(error)}") from None
+        raise _wrong_length(path, f"is not a complete array of token ids: {first_line(error)}") from None
     if array.dtype.kind not in "iu" or array.ndim != 1:
         message = f"holds {array.dtype.name} of shape {array.shape}, expected one row of integer token ids"
         raise BadInput(Problem(message, str(path)))
     if array.offset + array.nbytes != path.stat().st_size:
-        raise _wrong_length(path, f"goes on after the {len(array):,} token ids that its header announces")
+        raise _wrong_length(path, f"has extra data after the {len(array):,} token ids that its header declares")
     return np.dtype(array.dtype.str.replace("i", "u")), array.offset
 
 
@@ -157,14 +158,17 @@ def _type_by_header(start: bytes, size: int, path: Path) -> np.dtype:
         if size == HEADER_BYTES + width * length:
             return np.dtype(f"<u{width}")
     expected = HEADER_BYTES + widths[0] * length
-    raise _wrong_length(path, f"has {size:,} bytes, but the {length:,} token ids of its header make {expected:,}")
+    raise _wrong_length(path, f"has {size:,} bytes, but the {length:,} token ids in its header need {expected:,}")
 
 
 def _bare_type(start: bytes, vocabulary_size: int) -> np.dtype:
-    """Returns uint16, or a wider type in which nearly all of the first ids are small, as two narrow ones are not."""
+    """Infers the dtype of raw ids: the widest in which nearly all of the first ids are small, or else uint16.
+
+    Two narrow ids that are misread as one wide id give a large number.
+    """
     for dtype in (np.dtype("<u8"), np.dtype("<u4")):
         ids: np.ndarray = np.frombuffer(start, dtype, len(start) // dtype.itemsize)
-        ids = ids[ids > 0]  # zeros are alike in every type
+        ids = ids[ids > 0]  # zeros look the same in every dtype
         if len(ids) and np.mean(ids < max(vocabulary_size, 1 << 16)) > 0.9:
             return dtype
     return np.dtype("<u2")
@@ -175,7 +179,7 @@ def _wrong_length(path: Path, message: str) -> BadInput:
 
 
 def check_ids(file: TokenFile, vocabulary_size: int, hint: str) -> None:
-    """Raises BadInput, naming the first, if an id is beyond the vocabulary."""
+    """Raises BadInput if an id is outside the vocabulary, and names the first such id."""
     if file.largest_id() < vocabulary_size:
         return
     for number, block in enumerate(file.blocks()):
@@ -188,9 +192,10 @@ def check_ids(file: TokenFile, vocabulary_size: int, hint: str) -> None:
 
 @dataclass(frozen=True)
 class FileTokens:
-    """The ids of several files as one sequence. A slice reads nothing; `np.asarray` reads it, as uint32.
+    """The ids of several files as one lazy sequence. Slicing reads nothing; `np.asarray` reads the ids as uint32.
 
-    `bounds` are where each file begins, and the last ends; `span` is the part of all ids that this stands for.
+    bounds: the start index of each file, followed by the total number of ids.
+    span: the range of indices that this slice covers.
     """
 
     files: tuple[TokenFile, ...]
@@ -199,7 +204,7 @@ class FileTokens:
 
     @classmethod
     def of(cls, files: Sequence[TokenFile]) -> FileTokens:
-        """Returns all ids of the files, which follow one another."""
+        """Returns the concatenation of all ids of the files."""
         bounds = tuple(accumulate((file.length for file in files), initial=0))
         return cls(tuple(files), bounds, range(bounds[-1]))
 

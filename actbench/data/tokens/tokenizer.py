@@ -1,6 +1,6 @@
-"""Trains and loads tokenizers: WordPiece as BERT's, byte-level BPE as GPT-2's and RoBERTa's.
+"""Trains and loads tokenizers: WordPiece as in BERT, and byte-level BPE as in GPT-2 and RoBERTa.
 
-Training is a function of the texts: the same texts give the same bytes of tokenizer.json.
+Training is deterministic: the same corpus gives a byte-identical tokenizer.json.
 """
 
 from collections import Counter
@@ -20,7 +20,7 @@ from actbench.files import open_bytes, read_json, read_object, read_text, user_p
 
 
 class EncoderSpecials(NamedTuple):
-    """An encoder's special tokens, by their role."""
+    """The special tokens of a BERT or RoBERTa tokenizer, by role."""
 
     pad: str
     unknown: str
@@ -39,32 +39,32 @@ MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json
 # Tokenizer classes of transformers that are BERT's under another name.
 LIKE_BERT = ("Bert", "DistilBert", "Electra", "MobileBert", "ConvBert", "SqueezeBert", "MPNet", "Funnel")
 MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary holds if it has room, however rare they are
-MAX_UNKNOWN = 1e-4  # share of a text's characters that may be [UNK], to leave room for words
+MAX_UNKNOWN = 1e-4  # fraction of a corpus' characters that may be [UNK], to leave room for words
 NEVER_IN_UTF8 = 13  # bytes: C0, C1 and F5 to FF
 MAX_VOCABULARY = 4_000_000  # the library reserves memory for a whole vocabulary before it reads any text
 _PREFIX = "##"
 
 
 def end_of_text(tokenizer: Tokenizer) -> str | None:
-    """Returns the token that ends a text, if there is one."""
+    """Returns the end-of-text token, or None if the tokenizer has none."""
     tokens = recorded(tokenizer)
-    return _usual_end(tokenizer) if tokens is None else tokens.end
+    return _default_end(tokenizer) if tokens is None else tokens.end
 
 
-def _usual_end(tokenizer: Tokenizer) -> str | None:
+def _default_end(tokenizer: Tokenizer) -> str | None:
     return next((token for token in ENDS_OF_TEXT if tokenizer.token_to_id(token) is not None), None)
 
 
 def end_of_text_id(tokenizer: Tokenizer) -> int | None:
-    """Returns that token's id."""
+    """Returns the id of the end-of-text token, or None if the tokenizer has none."""
     token = end_of_text(tokenizer)
     return None if token is None else tokenizer.token_to_id(token)
 
 
 def end_marks(tokenizer: Tokenizer | None) -> tuple[str, ...]:
-    """Returns the strings that end a document where a text has them: the tokenizer's own token, and GPT-2's.
+    """Returns the literal strings that end a document: the tokenizer's end-of-text token, and GPT-2's.
 
-    Published texts use GPT-2's whatever model reads them. None stands for a tokenizer that is yet to be trained.
+    Published corpora use GPT-2's token regardless of the model. Pass None for a tokenizer that is yet to be trained.
     """
     end = None if tokenizer is None else end_of_text(tokenizer)
     if end is None or end == END_OF_TEXT or end.isspace():
@@ -73,26 +73,30 @@ def end_marks(tokenizer: Tokenizer | None) -> tuple[str, ...]:
 
 
 def special_tokens(tokenizer: Tokenizer) -> SpecialTokens:
-    """Returns a decoder's special tokens: those recorded in the tokenizer, or else the usual ones."""
-    return recorded(tokenizer) or _with_usual(SpecialTokens(), tokenizer)
+    """Returns a causal LM's special tokens: those recorded in the tokenizer, or else the defaults."""
+    return recorded(tokenizer) or _with_defaults(SpecialTokens(), tokenizer)
 
 
 def set_special_tokens(tokenizer: Tokenizer, tokens: SpecialTokens) -> None:
-    """Records the tokens in the tokenizer, unless they are the usual ones. The usual ones replace those left out."""
-    tokens = _with_usual(tokens, tokenizer)
+    """Fills in missing tokens with the defaults, and records the result in the tokenizer if that changes anything."""
+    tokens = _with_defaults(tokens, tokenizer)
     if tokens != special_tokens(tokenizer):
         record(tokenizer, tokens)
 
 
 def unusual_tokens(tokenizer: Tokenizer) -> SpecialTokens | None:
-    """Returns the start and end tokens, unless they are the usual ones. Padding is left out: it changes no result."""
+    """Returns the start and end tokens, or None if they are the defaults. Padding affects no result, and is omitted."""
     tokens = special_tokens(tokenizer)._replace(padding=None)
-    return None if tokens == _with_usual(SpecialTokens(), tokenizer) else tokens
+    return None if tokens == _with_defaults(SpecialTokens(), tokenizer) else tokens
 
 
-def _with_usual(tokens: SpecialTokens, tokenizer: Tokenizer) -> SpecialTokens:
-    """Fills in a usual spelling for the end token; for the start token, the one put before a text, or else the end."""
-    end = tokens.end or _usual_end(tokenizer)
+def _with_defaults(tokens: SpecialTokens, tokenizer: Tokenizer) -> SpecialTokens:
+    """Fills in missing start and end tokens.
+
+    The default end token is the first of ENDS_OF_TEXT in the vocabulary. The default start token is the token that the
+    tokenizer prepends to a text, or else the end token.
+    """
+    end = tokens.end or _default_end(tokenizer)
     encoded = tokenizer.encode("a")
     adds_start_token = encoded.special_tokens_mask[:1] == [1]
     start = encoded.tokens[0] if adds_start_token else end
@@ -100,13 +104,16 @@ def _with_usual(tokens: SpecialTokens, tokenizer: Tokenizer) -> SpecialTokens:
 
 
 def identity(tokenizer: Tokenizer) -> str:
-    """Returns the tokenizer's JSON as far as it decides a corpus' tokens: of the special tokens, only the end does."""
+    """Returns the tokenizer's JSON for hashing. Of the recorded special tokens, only the end token is kept.
+
+    The other special tokens do not affect how a corpus is tokenised.
+    """
     if recorded(tokenizer) is None:
         return str(tokenizer.to_str())
     end = end_of_text(tokenizer)
-    plain = Tokenizer.from_str(tokenizer.to_str())
-    record(plain, None if end == _usual_end(plain) else SpecialTokens(end=end))
-    return str(plain.to_str())
+    stripped = Tokenizer.from_str(tokenizer.to_str())
+    record(stripped, None if end == _default_end(stripped) else SpecialTokens(end=end))
+    return str(stripped.to_str())
 
 
 def encoder_specials(tokenizer: Tokenizer) -> EncoderSpecials:
@@ -116,23 +123,23 @@ def encoder_specials(tokenizer: Tokenizer) -> EncoderSpecials:
 
 
 def vocabulary_size(tokenizer: Tokenizer) -> int:
-    """Returns the rows that an embedding needs: one more than the largest id, as ids may have gaps."""
+    """Returns the number of embedding rows needed: the largest id plus one, because the ids may have gaps."""
     return max(tokenizer.get_vocab().values()) + 1
 
 
 def token_type(tokenizer: Tokenizer) -> np.dtype:
-    """Returns the smallest type that holds every token."""
+    """Returns the smallest dtype that holds every token id."""
     return np.dtype(np.uint16 if vocabulary_size(tokenizer) <= 1 << 16 else np.uint32)
 
 
 def loses_capitals(tokenizer: Tokenizer) -> bool:
-    """Returns whether it lower-cases text although its vocabulary has capitals outside tokens like [CLS] and <S>."""
+    """Returns whether the tokenizer lower-cases text although its vocabulary is cased, apart from tokens like [CLS]."""
     words = (word for word in tokenizer.get_vocab(with_added_tokens=False) if not word.startswith(("[", "<")))
     return getattr(tokenizer.normalizer, "lowercase", False) and any(word != word.lower() for word in words)
 
 
 def drops_characters(tokenizer: Tokenizer) -> bool:
-    """Returns whether it is a BPE that skips what it does not know: it has no [UNK], and lacks bytes of UTF-8."""
+    """Returns whether the tokenizer is a BPE that drops unknown characters: it has no [UNK], and lacks UTF-8 bytes."""
     model = tokenizer.model
     if not isinstance(model, models.BPE) or model.unk_token or model.byte_fallback:
         return False
@@ -141,7 +148,7 @@ def drops_characters(tokenizer: Tokenizer) -> bool:
 
 
 def check_size(settings: TokenizerSection) -> None:
-    """Raises BadInput for a vocabulary that is too large to be made."""
+    """Raises BadInput if `settings.vocab_size` exceeds MAX_VOCABULARY."""
     if settings.vocab_size > MAX_VOCABULARY:
         message = f"{settings.vocab_size:,} tokens are more than the limit of {MAX_VOCABULARY:,}"
         raise BadInput(Problem(message, key="tokenizer.vocab_size", hint="GPT-2 has 50,257"))
@@ -168,9 +175,9 @@ def train(settings: TokenizerSection, texts: Callable[[], Iterable[str]], *, kee
 def _train_wordpiece(size: int, lowercase: bool, keep_marks: bool, texts: Callable[[], Iterable[str]]) -> Tokenizer:
     learner = _wordpiece(models.WordPiece(unk_token="[UNK]"), lowercase, keep_marks)
     alphabet = _alphabet(learner, texts(), size - len(BERT_SPECIALS))
-    # The trainer numbers '##x' pieces in the order of a randomly keyed hash table, and breaks frequency ties
-    # by id, which would make training nondeterministic. Declaring the pieces up front as special tokens fixes
-    # their ids.
+    # The trainer numbers '##x' subwords in the order of a randomly keyed hash table, and breaks frequency ties
+    # by id, which would make training nondeterministic. Declaring these subwords up front as special tokens
+    # fixes their ids.
     inner = [_PREFIX + character for character in alphabet if _continues_word(learner, character)]
     declared = [*BERT_SPECIALS, *inner]
     trainer = trainers.WordPieceTrainer(
@@ -181,14 +188,15 @@ def _train_wordpiece(size: int, lowercase: bool, keep_marks: bool, texts: Callab
         show_progress=False,
     )
     learner.train_from_iterator(texts(), trainer)
-    # A new tokenizer, because `learner` treats the declared pieces as special tokens.
+    # A new tokenizer, because `learner` treats the declared subwords as special tokens.
     return _wordpiece(models.WordPiece(learner.get_vocab(), unk_token="[UNK]"), lowercase, keep_marks)
 
 
 def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str]:
-    """Returns the normalised characters for a vocabulary, sorted: the most frequent, and rarer ones as far as needed.
+    """Returns the sorted alphabet of a vocabulary: the most frequent normalised characters.
 
-    They must fit into `room` tokens: one per character, plus one if it can occur inside a word.
+    Characters are added until there are MIN_ALPHABET and at most MAX_UNKNOWN of the corpus is unknown, or until `room`
+    tokens are used up. A character takes one token, plus another if it can occur inside a word.
     """
     counts: Counter[str] = Counter()
     for text in texts:
@@ -231,7 +239,7 @@ def _wordpiece(model: models.WordPiece, lowercase: bool, keep_marks: bool = Fals
 
 
 def load(path: Path, lowercase: bool = True) -> Tokenizer:
-    """Loads a tokenizer.json, a BERT vocab.txt, a GPT-2 encoder.json, a .model, a meta.pkl, or the one in a folder.
+    """Loads a tokenizer.json, a BERT vocab.txt, a GPT-2 encoder.json, a .model, a meta.pkl, or a folder's tokenizer.
 
     encoder.json (or vocab.json) needs vocab.bpe or merges.txt next to it. `lowercase` applies to a vocab.txt without
     capitals. Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file that is
@@ -289,12 +297,12 @@ def _from_vocab_txt(path: Path, lowercase: bool) -> Tokenizer:
 
 
 def _check_is_berts(vocabulary: Path) -> None:
-    """Raises BadInput if the settings beside a vocab.txt name a tokenizer that splits words otherwise than BERT's."""
+    """Raises BadInput if the config beside a vocab.txt names a tokenizer that splits words differently from BERT's."""
     for name in ("tokenizer_config.json", "config.json"):
         file = vocabulary.with_name(name)
         named = read_object(file).get("tokenizer_class") if file.is_file() else None
         if named and str(named).removesuffix("Fast").removesuffix("Tokenizer") not in LIKE_BERT:
-            raise _problem(file, f"{named} is not supported: a vocab.txt is read as BERT's tokenizer reads it")
+            raise _problem(file, f"{named} is not supported: a vocab.txt is always loaded as a BERT tokenizer")
 
 
 def _from_json(path: Path) -> Tokenizer:
@@ -329,7 +337,7 @@ def _merges_beside(vocabulary: Path) -> list[tuple[str, str]]:
 
 
 def kind_of(tokenizer: Tokenizer, path: Path) -> str:
-    """Returns a tokenizer's kind as recipes name it. Raises BadInput for an unknown one."""
+    """Returns a tokenizer's value of `tokenizer.kind`. Raises BadInput for an unsupported kind."""
     kind = {"BPE": "byte_bpe", "WordPiece": "wordpiece"}.get(type(tokenizer.model).__name__)
     if kind is None:
         raise _problem(path, f"{type(tokenizer.model).__name__} is not a supported kind of tokenizer")
@@ -351,7 +359,7 @@ def load_checked(path: Path, settings: TokenizerSection) -> Tokenizer:
 
 
 def take_declared_tokens(tokenizer: Tokenizer, path: Path) -> None:
-    """Records the special tokens that `transformers` declared beside a decoder's tokenizer, which was at `path`."""
+    """Records in a causal LM's tokenizer the special tokens that the `transformers` files at `path` declare."""
     is_bert = isinstance(tokenizer.model, models.WordPiece)
     if is_bert or isinstance(tokenizer.post_processor, processors.RobertaProcessing):
         return

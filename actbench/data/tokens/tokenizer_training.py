@@ -1,4 +1,4 @@
-"""Trains a corpus' own tokenizer on its training documents, and never on the held-out ones."""
+"""Trains a tokenizer on a corpus' training documents. The held-out documents are never used."""
 
 import math
 from collections.abc import Iterator
@@ -18,17 +18,18 @@ from actbench.store.atomic import write_text
 
 
 def train_and_tokenise(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
-    """Trains a tokenizer, and tokenises the parts with it. Returns it, and in words how much text it learnt from.
+    """Trains a tokenizer, and tokenises the parts. Returns the tokenizer and a description of its training data.
 
-    Only a tokenizer can say where `max_tokens` ends a part. If the text up to there is badly split, it is split again,
-    and a second tokenizer is trained: the first has seen text that is now held out.
+    Where `max_tokens` truncates a part is known only once there is a tokenizer. If the truncated part's held-out
+    fraction is too far off, the part is split again. A second tokenizer is then trained, because the first has seen
+    data that is now held out.
     """
     tokenizer, learnt_from = _train(settings, parts, file)
     is_split_again = False
     for part in parts:
         part.read(tokenizer)
         if part.max_tokens and (part.index["rank"] < part.fraction).any():
-            part.threshold = min(part.threshold, part.fraction)  # with which the tokens were counted
+            part.threshold = min(part.threshold, part.fraction)  # the threshold used to count the tokens
         if part.max_tokens and not part.is_split_well:
             part.hold_out(tokenizer)
             is_split_again = True
@@ -42,7 +43,7 @@ def train_and_tokenise(settings: TokenizerSection, parts: list[ShardedCorpus], f
 
 
 def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
-    """Trains a tokenizer into the file, unless an interrupted command has done so."""
+    """Trains a tokenizer and saves it to `file`. Reuses the file if an interrupted command has already written it."""
 
     def texts() -> Iterator[str]:
         for part in parts:
@@ -52,7 +53,7 @@ def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -
 
     if not cache.checksum_matches(file):
         trained = tokenizing.train(settings, texts)
-        if removed_marks(trained, texts()):  # in this language, they tell words apart
+        if removed_marks(trained, texts()):  # diacritics are frequent in this language, so they distinguish words
             trained = tokenizing.train(settings, texts, keep_marks=True)
         write_text(file, trained.to_str())
         cache.write_checksum(file)
@@ -61,7 +62,7 @@ def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -
 
 
 def _stride(part: ShardedCorpus) -> int:
-    """Returns n, such that every nth block of the part's training text gives its share of the tokenizer's text."""
+    """Returns n, such that every nth block of the part's training data gives its share of TOKENIZER_BYTES."""
     if part.max_tokens:  # no more than its share has been read
         return 1
     share = part.weight * shards.TOKENIZER_BYTES

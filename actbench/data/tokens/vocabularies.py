@@ -9,7 +9,7 @@ from tokenizers import AddedToken, Regex, Tokenizer, decoders, models, normalize
 from actbench.data.tokens.special_tokens import SpecialTokens
 
 # Values of the enums in sentencepiece_model.proto (google/sentencepiece).
-NORMAL, UNKNOWN, CONTROL, USER_DEFINED, BYTE = 1, 2, 3, 4, 6  # types of pieces
+NORMAL, UNKNOWN, CONTROL, USER_DEFINED, BYTE = 1, 2, 3, 4, 6  # token types
 UNIGRAM, BPE = 1, 2  # algorithms
 SPACE = "\N{LOWER ONE EIGHTH BLOCK}"
 
@@ -22,7 +22,7 @@ class _DataUnpickler(pickle.Unpickler):
 
 
 def from_meta(content: bytes) -> Tokenizer:
-    """Returns the tokenizer of nanoGPT's meta.pkl: a token for each character. Raises ValueError or pickle's errors."""
+    """Returns the tokenizer of nanoGPT's meta.pkl: one token per character. Raises ValueError or pickle's errors."""
     meta = _DataUnpickler(io.BytesIO(content)).load()
     ids = meta.get("stoi") if isinstance(meta, dict) else None
     if not isinstance(ids, dict) or not ids:
@@ -44,7 +44,7 @@ def from_sentencepiece(content: bytes) -> tuple[Tokenizer, SpecialTokens]:
 
     model = import_protobuf().ModelProto.FromString(content)
     if not model.pieces:
-        raise ValueError("it is no SentencePiece model")
+        raise ValueError("it is not a SentencePiece model")
     tokens = [piece.piece for piece in model.pieces]
     scores = [piece.score for piece in model.pieces]
     types = [piece.type for piece in model.pieces]
@@ -64,7 +64,7 @@ def _model(algorithm: int, tokens: list[str], scores: list[float], types: list[i
     if algorithm == UNIGRAM:
         return models.Unigram(list(zip(tokens, scores, strict=True)), unknown, has_bytes)
     if algorithm != BPE:
-        raise ValueError("of SentencePiece's models, only BPE and unigram are read")
+        raise ValueError("of SentencePiece's models, only BPE and unigram are supported")
     # SentencePiece stores no merges: it joins the two neighbours that make the piece with the highest score.
     normal = {token: score for token, score, kind in zip(tokens, scores, types, strict=True) if kind == NORMAL}
     merges = []
