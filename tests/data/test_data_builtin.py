@@ -52,7 +52,7 @@ def test_a_finished_run_is_found_after_a_package_was_upgraded(install, tiny_reci
     command("data", "rm", "builtin/text")  # or on another machine
     other_text = plan(say=messages.append)
     assert other_text.folder == run.folder and other_text.tokens.hash != run.info["data"]["hash"]
-    assert messages[-1] == f"{run.id} is this run on the built-in text of other package versions"
+    assert messages[-1] == f"{run.id} is this run on the built-in corpus of other package versions"
     for change in ("seed=1", "model.activation.name=relu", "budget.steps=3", "tokenizer.vocab_size=300"):
         assert not plan(change).folder.exists(), change
 
@@ -88,7 +88,7 @@ def test_a_run_that_a_new_text_restarts_or_refuses_says_how_to_get_the_old_one(i
     assert "run with packaging 1" in refusal(Text(run, (), None).sequences)
     (run.folder / "manifest.json").unlink()
     assert plan(say=messages.append).folder != run.folder
-    assert f"{run.id} was begun on another built-in text" in messages[-1] and "packaging 1" in messages[-1]
+    assert f"{run.id} was started on another built-in corpus" in messages[-1] and "packaging 1" in messages[-1]
 
 
 def test_a_text_of_an_earlier_release_is_taken_over(install):
