@@ -1,12 +1,12 @@
-"""A user's own activation, from "mine.py:MyAct" to a run that can be opened without that file.
+"""Loads and checks a custom activation such as "mine.py:MyAct", and copies its source files into the run.
 
-The files, in the order in which they come into play:
+With that copy, the run can be opened later without the original file. The modules, in the order of use:
 
-    loading.py       finds the object in its file, which execution.py runs under the guard of isolation.py
-    adapter.py       wraps it as an activation; blocks/ adds what a whole feed-forward block needs
-    construction.py  calls its constructor, which cpu_only.py keeps off the GPU
-    faults.py        tests it quickly, for every recipe
-    check.py         tests it for `activations check` and `try`, on the inputs of check_subject.py
-    sources.py       lists the files that a run keeps, and names the run by source_hash.py
-    rehearsal.py     verifies that the kept files compute what the user's files do
+    loading.py       finds the object in its file; execution.py runs the file, and isolation.py undoes its side effects
+    adapter.py       wraps the object as an Activation; blocks/ adds support for whole feed-forward blocks
+    construction.py  calls the constructor; cpu_only.py keeps the new tensors on the CPU
+    faults.py        quick checks, which run for every recipe
+    check.py         thorough checks for `activations check` and `try`, with test inputs from check_subject.py
+    sources.py       lists the files to copy into a run; source_hash.py hashes them for the run's name
+    rehearsal.py     verifies that the copied files compute the same results as the originals
 """

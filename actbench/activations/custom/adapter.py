@@ -1,14 +1,15 @@
-"""Wraps a plain nn.Module or function as an activation, so that published code works unchanged.
+"""Wraps a plain nn.Module or function as an Activation, so that published code works unchanged.
 
-It is called on example values, and the first rule that applies says how it takes its input:
+The calling convention ("layout") is detected by calling the code on example inputs. The first matching rule wins:
 
-1. One input, if it keeps the shape of (N, F), (1, N, F), (N, F, 1) or (N, F, 1, 1).
-2. A gate and a value, if it is linear in the value. They are two arguments, or the halves or the alternating features
-   of one. Either may come first.
-3. A gate and a value, if each of their features mostly changes the same feature of the output. The first is the gate,
-   unless the second is called so. f(x, beta) passes this test too, so `_second_is_input` reads a function's signature.
+1. One input, if the output has the input's shape for (N, F), (1, N, F), (N, F, 1) or (N, F, 1, 1).
+2. A gate and a value, if the output is linear in the value. Gate and value may be two arguments, the two halves of one
+   argument, or its alternating features. Either may come first.
+3. A gate and a value, if changing a feature of either input mostly changes the same feature of the output. The first
+   input is the gate, unless the second is named like a gate. f(x, beta) matches this rule too, so `_second_is_input`
+   also inspects the function's signature.
 
-If no rule applies, `faults.smoke_test` refuses it, with the error that it raises on a matrix (N, F).
+If no rule matches, `faults.smoke_test` rejects the activation with the error that it raises on an (N, F) input.
 """
 
 import contextlib
@@ -33,13 +34,13 @@ from actbench.activations.custom.isolation import isolated
 from actbench.activations.validation import options_model
 
 Layout = Callable[..., tuple[Tensor, ...]]
-ONE_INPUT: tuple[Layout, ...] = (  # from x (N, F) to the arguments of the function
+ONE_INPUT: tuple[Layout, ...] = (  # each maps x of shape (N, F) to the function's arguments
     lambda x: (x,),
     lambda x: (x[None],),  # (B, T, F)
     lambda x: (x[..., None],),  # (B, C, T), as for audio
     lambda x: (x[..., None, None],),  # (B, C, H, W), as for images
 )
-GATE_AND_VALUE: tuple[Layout, ...] = (  # from gate and value, each (N, F): separate, concatenated or interleaved
+GATE_AND_VALUE: tuple[Layout, ...] = (  # gate and value, each (N, F): separate, concatenated or interleaved
     lambda gate, value: (gate, value),
     lambda gate, value: (value, gate),
     lambda gate, value: (torch.cat((gate, value), -1),),
@@ -49,15 +50,15 @@ GATE_AND_VALUE: tuple[Layout, ...] = (  # from gate and value, each (N, F): sepa
 )
 MATRIX, SEQUENCE = ONE_INPUT[:2]
 GATE_FIRST, VALUE_FIRST = GATE_AND_VALUE[:2]
-WIDTH = 12  # of the example inputs
-WIDE = 448  # is tried next: it suits functions that take the top 100, say, or use 32 groups
-BLOCK_WIDTH = 32  # at which a whole block is tried
-NUMBER_TYPES = (float, int, "float", "int")  # as annotations
+WIDTH = 12  # width of the example inputs
+WIDE = 448  # fallback width, for functions that need many features, such as a top-100 or 32 groups
+BLOCK_WIDTH = 32  # model width at which a whole block is probed
+NUMBER_TYPES = (float, int, "float", "int")  # annotations that mark an argument as a number
 GATE_NAMES = {"g", "gate", "gates", "glu"}  # words in the names of arguments, as in x_glu
 VALUE_NAMES = {"linear", "u", "up", "v", "val", "value", "x2", "y"}
 COPIED_ATTRIBUTES = ("formula", "source", "symbols", "surrogate_gradient", "draws", "weight_decay", "lr_multiplier")
 
-# Originals and their classes, by id and name: a dataclass instance cannot be hashed.
+# Maps (id of the original, name) to (original, wrapper class). Keyed by id because dataclass instances are unhashable.
 _WRAPPED: dict[tuple[int, str], tuple[Any, type[Activation]]] = {}
 
 
@@ -67,14 +68,15 @@ class Plain(Activation):
     _wraps_plain_code: ClassVar[bool] = True  # for `is_wrapped_module`, which cannot import this class
     call: ClassVar[Callable[..., Tensor]]  # the user's function, as a method
     arguments: ClassVar[Layout] = staticmethod(MATRIX)
-    noisy: ClassVar[bool] = False  # draws random numbers in training
+    noisy: ClassVar[bool] = False  # uses random numbers in training
     in_place: ClassVar[bool] = False  # overwrites its input
-    nonlinear_gate: ClassVar[bool] = False  # gated, and linear in neither input; options may take such a gate away
-    module_class: ClassVar[type[nn.Module] | None] = None  # the user's, if it is one
-    by_options: ClassVar[dict[str, type["Plain"]] | None] = None  # the subclasses of `for_options`; None in these
+    nonlinear_gate: ClassVar[bool] = False  # gated, and linear in neither input; options can make it ungated
+    module_class: ClassVar[type[nn.Module] | None] = None  # the user's class, if a module class is wrapped
+    # Cache of `for_options`; None in the cached subclasses.
+    by_options: ClassVar[dict[str, type["Plain"]] | None] = None
 
     def compute(self, *inputs: Tensor) -> Tensor:
-        """(..., F), or a gate and a value, -> (..., F)."""
+        """Maps an input (..., F), or a gate and a value of that shape, to an output (..., F)."""
         if self.in_place:
             inputs = tuple(x.clone() for x in inputs)
         rows = [torch.atleast_2d(x).flatten(0, -2) for x in inputs]  # (N, F)
@@ -83,7 +85,10 @@ class Plain(Activation):
 
     @classmethod
     def for_options(cls, options: Mapping[str, Any]) -> type["Plain"]:
-        """A subclass with the layout and behaviour that these options give. Raises ValueError if they add a gate."""
+        """Returns a subclass with the layout and behaviour detected for these options.
+
+        Raises ValueError if the options change whether the activation is gated, unless it is a `nonlinear_gate`.
+        """
         if cls.by_options is None or not options:
             return cls
         key = repr(sorted(options.items()))
@@ -102,18 +107,18 @@ class Plain(Activation):
 
     @classmethod
     def is_gated_with(cls, options: Mapping[str, Any]) -> bool:
-        """Whether it takes a gate and a value. f(x, v) does not if the options give v."""
+        """Whether the activation takes a gate and a value. f(x, v) is ungated if the options set v."""
         return cls.for_options(options).gated if cls.nonlinear_gate else cls.gated
 
     @classmethod
     def fixed_width(cls, options: Mapping[str, Any]) -> int | None:
-        """The only F at which it works, for example if it contains nn.LayerNorm(512); None if any F works."""
+        """Returns the only width F that works, as with an nn.LayerNorm(512) inside; None if any width works."""
         width = cls.working_width(options, WIDTH)
         return None if width in (WIDTH, WIDE) else width
 
     @classmethod
     def working_width(cls, options: Mapping[str, Any], preferred: int) -> int:
-        """An F at which it works; falls back to `preferred` if none is found."""
+        """Returns a width F at which the activation runs, or `preferred` if none is found."""
         with _probing():
             variant = cls.for_options(options)
             _, width, _ = _first_fit(variant, options, [variant.arguments], preferred)
@@ -122,7 +127,7 @@ class Plain(Activation):
 
     @property
     def draws(self) -> bool:
-        """Whether it is stochastic and in training mode."""
+        """Whether the activation is stochastic and in training mode."""
         return self.noisy and self.training
 
 
@@ -141,13 +146,13 @@ def as_activation(original: Any, name: str) -> type[Activation] | None:
     if key not in _WRAPPED:
         cls = _wrap_plain(original, name)
         cls.by_options = {}
-        _WRAPPED[key] = (original, cls)  # the original stays alive, so that nothing else gets its id
+        _WRAPPED[key] = (original, cls)  # the reference keeps Python from reusing the original's id
     _, wrapped = _WRAPPED[key]
     return wrapped
 
 
 def _wrap_plain(original: Any, name: str) -> type[Plain]:
-    """Makes a subclass of Plain whose `call` is the original. `body` holds the attributes of the new class."""
+    """Creates a subclass of Plain whose `call` method runs the original."""
     body = {key: getattr(original, key) for key in COPIED_ATTRIBUTES if hasattr(original, key)}
     body["name"] = name
     body["__module__"] = getattr(original, "__module__", None) or __name__
@@ -162,14 +167,14 @@ def _wrap_plain(original: Any, name: str) -> type[Plain]:
 
 
 def _wrap_module_class(original: type[Any], name: str, body: dict[str, Any]) -> type[Plain]:
-    """The new class also derives from the original, and so has its constructor and its parameters."""
+    """Wraps a module class by subclassing it, so that the wrapper inherits its constructor and parameters."""
     body["module_class"] = original
     method = "forward"
     if original.forward is nn.Module.forward and original.__call__ is not nn.Module.__call__:
         method = "__call__"
         body["__call__"] = nn.Module.__call__
-    body["call"] = inspect.getattr_static(original, method)  # a static method stays one
-    with contextlib.suppress(OSError, TypeError):  # it has no source
+    body["call"] = inspect.getattr_static(original, method)  # getattr_static preserves a staticmethod
+    with contextlib.suppress(OSError, TypeError):  # the source code is not available
         code = inspect.getsource(getattr(original, method))
         clash = re.search(r"self\.(compute|curve)\(", code)
         if clash and hasattr(original, clash[1]):
@@ -179,7 +184,7 @@ def _wrap_module_class(original: type[Any], name: str, body: dict[str, Any]) -> 
 
 
 def _with_named_gate(cls: type[Any], inputs: list[inspect.Parameter]) -> type[Plain]:
-    """Where linearity does not tell, the gate is the first input, unless the second is called so."""
+    """Swaps the inputs of a gate that is linear in neither input, if the second input is named like a gate."""
     is_separate = cls.nonlinear_gate and cls.arguments is GATE_FIRST
     if is_separate and len(inputs) > 1 and _is_named(inputs[1], GATE_NAMES):
         cls.arguments = staticmethod(VALUE_FIRST)
@@ -187,13 +192,16 @@ def _with_named_gate(cls: type[Any], inputs: list[inspect.Parameter]) -> type[Pl
 
 
 def _wrap_block(original: type[nn.Module], name: str, options: Mapping[str, Any]) -> type[Plain]:
-    """The new class holds the block instead of deriving from it: its `gated`, say, means something else."""
+    """Wraps a whole feed-forward block as a submodule.
+
+    Subclassing the block would let its attributes, such as `gated`, clash with those of Activation.
+    """
 
     def call(self: Any, x: Tensor) -> Tensor:
         output = self.module(x)
         if not isinstance(output, Tensor):
             returned = type(output).__name__
-            raise ValueError(f"{name} returns a {returned}: return the output alone, as no auxiliary loss is trained")
+            raise ValueError(f"{name} returns a {returned}: return only the output, as auxiliary losses are not used")
         return output
 
     body = {
@@ -202,7 +210,8 @@ def _wrap_block(original: type[nn.Module], name: str, options: Mapping[str, Any]
         "module_class": original,
         "call": call,
         "arguments": staticmethod(SEQUENCE),
-        **dict.fromkeys(("whole_row", "noisy", "in_place"), True),  # a matrix of zeros would hide these from a test
+        # Assumed, since a zero-initialised layer would hide these properties from detection.
+        **dict.fromkeys(("whole_row", "noisy", "in_place"), True),
     }
     cls: Any = type(name, (Plain,), body)
     with _probing():
@@ -213,7 +222,7 @@ def _wrap_block(original: type[nn.Module], name: str, options: Mapping[str, Any]
 
 
 def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]) -> type[Plain]:
-    """The function's arguments after the input become options. An instance of a module is called as a function."""
+    """Wraps a function, or a module instance as a function. Its arguments after the input become options."""
 
     def call(self: Any, *inputs: Tensor) -> Tensor:
         output: Tensor = getattr(self, "module", function)(*inputs, **self.options)
@@ -224,7 +233,7 @@ def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]
         return _with_named_gate(_detect_layout(type(name, (Plain,), body | methods)), parameters_of(function))
 
     arguments = parameters_of(function)[1:]
-    # A second argument without a default is a gate's other input, or an option.
+    # A required second argument is either the other input of a gated activation, or an option.
     is_required = bool(arguments) and arguments[0].default is inspect.Parameter.empty
     if is_required and arguments[0].annotation not in NUMBER_TYPES and arguments[0].name not in LAYER_INDICES:
         cls = class_with(arguments[1:])
@@ -236,10 +245,11 @@ def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]
 
 
 def _second_is_input(function: Callable[..., Any], gated: type[Plain]) -> bool:
-    """Tells f(g, v) from f(x, beta), which accepts two tensors too and must not become a gate if beta is forgotten.
+    """Whether the function's second argument is an input, as in f(g, v), rather than an option, as in f(x, beta).
 
-    The second argument is an input if it is annotated as a Tensor, if the two are named like a gate and a value, or if
-    it has no annotation and the function fails on a number. Otherwise it is an option, which the recipe must set.
+    f(x, beta) accepts two tensors too, but must not be treated as gated when the user forgets to set beta. The second
+    argument is an input if it is annotated as a Tensor, if the arguments are named like a gate and a value, or if it
+    has no annotation and the function fails when it is a number. Otherwise it is an option that the recipe must set.
     """
     first, second, *_ = parameters_of(function)
     if "Tensor" in str(second.annotation) or (first.name, second.name) == ("a", "b"):
@@ -261,7 +271,7 @@ def _example_options(cls: type[Plain]) -> dict[str, Any]:
 
 
 def _constructor(function: Callable[..., Any], options: list[inspect.Parameter]) -> Callable[..., None]:
-    """An `__init__` whose arguments are the function's `options`, with their types."""
+    """Returns an `__init__` that takes the function's `options` as keyword arguments, with their annotations."""
 
     def __init__(self: Any, **values: Any) -> None:
         Activation.__init__(self)
@@ -271,7 +281,8 @@ def _constructor(function: Callable[..., Any], options: list[inspect.Parameter])
         elif isinstance(function, type):
             self.module = function(**values)
 
-    functools.update_wrapper(__init__, function, assigned=(), updated=())  # types may be names in the user's file
+    # Lets string annotations resolve in the user's module.
+    functools.update_wrapper(__init__, function, assigned=(), updated=())
     self_parameter = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     keywords = [option.replace(kind=inspect.Parameter.KEYWORD_ONLY) for option in options]
     __init__.__signature__ = inspect.Signature([self_parameter, *keywords])  # type: ignore[attr-defined]
@@ -282,15 +293,15 @@ def _constructor(function: Callable[..., Any], options: list[inspect.Parameter])
 
 @contextlib.contextmanager
 def _probing() -> Iterator[None]:
-    """Tries out a user's code on the CPU. An error ends the body silently: `create` meets it again, and reports it."""
+    """Runs user code on the CPU and suppresses its errors. `create` hits the same error later and reports it."""
     with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):
         yield
 
 
 def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> type[Any]:
-    """Detects the input layout and behaviour on an example and sets them on the class, unless no layout fits.
+    """Detects the input layout and behaviour on example inputs, and stores them as class attributes.
 
-    Without `options`, it is constructed with its defaults.
+    The class is left unchanged if no layout fits. Without `options`, the module is constructed with its defaults.
     """
     layouts = (cls.arguments, *ONE_INPUT, *GATE_AND_VALUE)
     with _probing():
@@ -302,7 +313,8 @@ def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> 
             first_layer = {index.name: 0 for index in open_indices(cls, {})}
             module, width, layout = _first_fit(cls, _example_options(cls) | first_layer, layouts)
         if layout in GATE_AND_VALUE and AS_RELEASED not in (options or {}):
-            # The larger of two halves seems linear in alternating features too, but then it moves them elsewhere.
+            # max(first half, second half) also looks linear under the interleaved layout. Prefer a layout in which
+            # each input feature affects the same output feature.
             aligned = [other for other in (layout, *GATE_AND_VALUE) if _fits_as_any_gate(module.call, other, width)]
             layout = aligned[0] if aligned else layout
         cls.arguments = staticmethod(layout)
@@ -313,10 +325,10 @@ def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> 
 
 
 def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
-    """Sets `in_place`, `whole_row` and `noisy` on the class, by calling a module of it on three rows."""
+    """Sets `in_place`, `whole_row` and `noisy` on the class by calling `module` on three rows."""
 
     def compute(inputs: list[Tensor]) -> Tensor:
-        return module.compute(*inputs).nan_to_num()  # nan differs even from itself
+        return module.compute(*inputs).nan_to_num()  # nan would compare unequal to itself
 
     x, value = _example(width)
     inputs = [x, value] if cls.gated else [x]
@@ -324,12 +336,12 @@ def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
     if cls.gated:
         _open_gate(module.compute, inputs)
 
-    cls.in_place = False  # or `compute` would protect the copies
+    cls.in_place = False  # otherwise `compute` would clone its inputs and hide in-place writes
     copies = [tensor.clone() for tensor in inputs]
     before = compute(copies)
     cls.in_place = not all(map(torch.equal, copies, inputs))
 
-    x[:, 5] += 3  # now the largest of its row
+    x[:, 5] += 3  # makes this feature the largest in each row
     n_changed = (compute(inputs) != before).sum()
     cls.whole_row = bool(n_changed > len(x))
 
@@ -340,12 +352,12 @@ def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
 def _first_fit(
     cls: type[Plain], options: Mapping[str, Any], layouts: Sequence[Layout], preferred: int = WIDTH
 ) -> tuple[Plain, int, Layout]:
-    """Returns a module, a width at which it works, and its input layout. Raises ValueError if nothing fits.
+    """Returns an instance, a width at which it runs, and its input layout. Raises ValueError if no layout fits.
 
-    The sizes of the module's parameters and buffers are tried too, to find the width of a fixed-width module.
+    The sizes of the module's parameters and buffers are also tried as widths, in case the module has a fixed width.
     """
     for fits, width in itertools.product((_fits, _fits_as_any_gate), (preferred, WIDE)):
-        with contextlib.suppress(Exception):  # its constructor may refuse this width
+        with contextlib.suppress(Exception):  # the constructor may reject this width
             module: Any = construct_custom(cls, options, width).eval()
             sizes: set[int] = set()
             for tensor in module.state_dict().values():
@@ -366,7 +378,7 @@ def _example(width: int) -> list[Tensor]:
 
 
 def _false_on_error(rule: Callable[..., bool]) -> Callable[..., bool]:
-    """A rule does not apply to a layout on which the user's code raises."""
+    """Decorates a layout rule to return False if the user's code raises an exception."""
 
     def applies(*arguments: Any) -> bool:
         with contextlib.suppress(Exception):
@@ -378,7 +390,7 @@ def _false_on_error(rule: Callable[..., bool]) -> Callable[..., bool]:
 
 @_false_on_error
 def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
-    """Rules 1 and 2: whether the function keeps the shape of one input, or is linear in the value."""
+    """Rules 1 and 2: whether the output has the shape of the single input, or is linear in the value."""
     x, value = _example(width)
     if layout in ONE_INPUT:
         (argument,) = layout(x)
@@ -389,9 +401,9 @@ def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
 
 
 def _open_gate(function: Callable[..., Tensor], inputs: Tensor | Sequence[Tensor]) -> None:
-    """Raises one feature of a gate and a value, each (N, F), while the function gives only zeros.
+    """Increases one feature of the gate and the value, each (N, F), in place if the function returns only zeros.
 
-    A gate may open only above a threshold, or only for the largest of its row.
+    Some gates are non-zero only above a threshold, or only for the largest feature in a row.
     """
     for step in (3, 30):
         if not function(*(x.clone() for x in inputs)).any():
@@ -401,10 +413,13 @@ def _open_gate(function: Callable[..., Tensor], inputs: Tensor | Sequence[Tensor
 
 @_false_on_error
 def _fits_as_any_gate(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
-    """Rule 3: whether a feature of either input moves the same output feature most. A norm moves the others too."""
+    """Rule 3: whether changing a feature of either input changes the same output feature the most.
+
+    The other output features may change too, for example through a normalisation.
+    """
     if layout in ONE_INPUT:
         return False
-    inputs = torch.stack(_example(width)).abs()  # positive, so that most gates are open
+    inputs = torch.stack(_example(width)).abs()  # most gates are non-zero for positive inputs
     _open_gate(lambda *pair: function(*layout(*pair)), inputs)
     for moved in range(2):
         step = torch.zeros_like(inputs)

@@ -1,7 +1,7 @@
 """The checks of `activations check`, which verify the properties that actbench relies on.
 
-All inputs are deterministic, so an activation always gets the same verdict. A check returns a short message with the
-measured value, or raises a Finding.
+All inputs are deterministic, so an activation always gets the same result. Each check either returns a short message
+with the measured value, or raises a Finding.
 """
 
 import math
@@ -40,18 +40,18 @@ from actbench.activations.options import SMALL_WIDTH, example, expand_single, lo
 from actbench.activations.validation import validate_options
 from actbench.errors import BadInput, Problem, rewriting_problems
 
-LENGTH = 64  # of the sequences in which tokens must stay apart
+LENGTH = 64  # sequence length for the check that tokens are not mixed
 BATCH_SHAPES = ((), (5,), (2, 3))  # the axes before F
-FOR_COMPARISON = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # of `try` and of studies
-FOR_BLOCKS = ("shape", "rows", "repeatable", "state", "compile")  # the others are about a function's values
-AS_BLOCK = f"if it is a whole feed-forward block, give --block to try, or the option {BLOCK}=true; or {ONLY_THE_GATE}"
+FOR_COMPARISON = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # run by `try` and by studies
+FOR_BLOCKS = ("shape", "rows", "repeatable", "state", "compile")  # the other checks do not apply to a whole block
+AS_BLOCK = f"if it is a whole feed-forward block, use try --block, or the option {BLOCK}=true; or {ONLY_THE_GATE}"
 IN_FP64 = ("state", "gradient", "backward", "bf16", "fp16")  # the checks that run the activation in fp64
 FP64_TOLERANCE = 1e-8  # between two computations of a gradient, relative to 1 + |gradient|
 COMPILE_TOLERANCE = 1e-4  # between compiled and eager in fp32
 MAX_ROUNDOFFS = 1.5  # relative tolerance in unit roundoffs of the low-precision dtype; rounding the result costs 1
 ERROR_FLOOR = 0.1  # floor on the denominator of a relative error
-LARGE = 50.0  # an input that is possible in any training run
-HUGE = 1e4  # an input that is rare
+LARGE = 50.0  # an input magnitude that can occur in any training run
+HUGE = 1e4  # an input magnitude that rarely occurs
 
 
 @dataclass(frozen=True)
@@ -66,10 +66,10 @@ class Verdict:
 def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[str] | None = None) -> list[Verdict]:
     """Runs all checks, or those named in `only`, on the activation `name` with these options.
 
-    Raises BadInput when there is no such activation or it does not take the options.
+    Raises BadInput if the activation does not exist or does not accept the options.
     """
     cls = registry.get(name)
-    if options and is_block(options):  # for the error that says which option its constructor needs
+    if options and is_block(options):  # raises an error that names any missing option
         example(name, with_required_index(cls, options), SMALL_WIDTH)
 
     def explained(problem: Problem) -> Problem:
@@ -93,26 +93,26 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     if as_block:
         verdicts.append(_block_verdict(subject))
     elif any(verdict.status == "fail" for verdict in verdicts) and looks_like_block(name, subject.options):
-        verdicts.insert(1, Verdict("block", "fail", f"it has matrices of its own: {AS_BLOCK}"))
+        verdicts.insert(1, Verdict("block", "fail", f"it has its own weight matrices: {AS_BLOCK}"))
     elif missing and only is None:
         verdicts.append(Verdict("description", "note", f"no {' and no '.join(missing)}"))
     return verdicts
 
 
 def check_for_comparison(name: str, options: Mapping[str, Any], as_typed: str) -> None:
-    """Raises BadInput for the first failure among the checks that a comparison needs."""
+    """Runs the checks that a comparison requires, and raises BadInput for the first that fails."""
     for verdict in check(name, options, FOR_COMPARISON):
         if verdict.status != "fail":
             continue
         hint = f"for details: actbench activations check {as_typed.partition('(')[0]}"
-        if is_block(options) or verdict.check == "block":  # the verdict ends with what to do
+        if is_block(options) or verdict.check == "block":  # the message already ends with the remedy
             hint = ""
         raise BadInput(Problem(f"{verdict.check}: {verdict.words}", as_typed, hint=hint))
 
 
 def _block_verdict(subject: Subject) -> Verdict:
-    blueprint = BlockFactory(subject.cls, subject.options, suitable_width(subject.cls, subject.options, 64))
-    if reason := why_not_comparable(blueprint):
+    factory = BlockFactory(subject.cls, subject.options, suitable_width(subject.cls, subject.options, 64))
+    if reason := why_not_comparable(factory):
         return Verdict("block", "fail", f"it {reason}")
     return Verdict("block", "note", "the curve, range and gradient of a whole block are not checked")
 
@@ -122,14 +122,14 @@ def _verdict(key: str, subject: Subject) -> Verdict:
         return Verdict(key, "pass", CHECKS[key](subject))
     except Finding as finding:
         return Verdict(key, finding.status, str(finding))
-    except (Exception, SystemExit) as error:  # a user's own code may raise anything
-        if key in IN_FP64 and re.search(r"\b[Dd]ouble\b", str(error)):  # an fp32 constant
+    except (Exception, SystemExit) as error:  # user code may raise anything
+        if key in IN_FP64 and re.search(r"\b[Dd]ouble\b", str(error)):  # typically caused by an fp32 constant
             return Verdict(key, "note", f"not checked, since it does not run in fp64: {error_text(error)}")
         return Verdict(key, "fail", error_text(error))
 
 
 def _initialisation(subject: Subject) -> str:
-    """Initialisation is deterministic, and every tensor to save, move or train is a parameter or a buffer."""
+    """Initialisation is deterministic, and every tensor attribute is registered as a parameter or a buffer."""
     module = subject.make()
     second_state = subject.make().state_dict()
     for key, value in module.state_dict().items():
@@ -160,7 +160,7 @@ def _shape(subject: Subject) -> str:
 
 
 def _rows(subject: Subject) -> str:
-    """An output depends on its own row alone, and on its own element alone unless `whole_row` says otherwise."""
+    """An output depends only on its own row (token), and only on its own element unless `whole_row` is set."""
     for training in (False, True):
         if mixes_tokens(subject.make, subject.width, LENGTH, training=training):
             raise Finding(f"a row's output depends on another row: it {MIXES_TOKENS}")
@@ -169,7 +169,7 @@ def _rows(subject: Subject) -> str:
     module = subject.make()
     inputs = subject.inputs(4, subject.width)
     before = module(*inputs)
-    if not are_close(before, module(*inputs)):  # every row would seem to change; `_repeatable` names the cause
+    if not are_close(before, module(*inputs)):  # not deterministic, which `_repeatable` reports
         return "token by token"
     for x in inputs:
         x[1, 5] += 0.5
@@ -197,21 +197,20 @@ def _repeatable(subject: Subject) -> str:
     before = {name: value.clone() for name, value in module.state_dict().items()}
     outputs = []
     for seed in (1, 2):
-        with torch.random.fork_rng(devices=[]):  # or it would start every GPU, even one that does not work
+        with torch.random.fork_rng(devices=[]):  # by default, fork_rng initialises every GPU, even a broken one
             torch.default_generator.manual_seed(seed)
             outputs.append(module.compute(*inputs))
     if not module.draws and _distance(*outputs) != 0:
         raise Finding(f"it draws random numbers in training: set {subject.cls.__name__}.draws = True")
     for name, value in module.state_dict().items():
         if not torch.equal(value, before[name]):
-            raise Finding(
-                f"it changes the buffer {name}, and it may be called several times a step, each with some rows"
-            )
+            reason = "it may be called several times per step, each time on a subset of the rows"
+            raise Finding(f"it changes the buffer {name}, but {reason}")
     return "deterministic"
 
 
 def _state(subject: Subject) -> str:
-    """Loading the state dict of a perturbed, trained module into a new one reproduces its output."""
+    """After perturbing a module and calling it in training mode, its state dict still reproduces its output."""
     if has_unregistered_parameters(subject.make(), subject.width):
         raise Finding(UNREGISTERED)
     module = subject.make_fp64()
@@ -221,7 +220,7 @@ def _state(subject: Subject) -> str:
     copy.load_state_dict(module.state_dict())
     inputs = subject.inputs(5, subject.width, dtype=torch.float64)
     if distance := _distance(module(*inputs), copy(*inputs)):
-        raise Finding(f"a copy loaded from the state dict differs by {distance:.1e}: some state is not in it")
+        raise Finding(f"a copy loaded from the state dict differs by {distance:.1e}: some state is not saved")
     return "a copy loaded from the state dict is equal"
 
 
@@ -232,7 +231,7 @@ def _curve(subject: Subject) -> str:
         y = subject.make().curve(x, subject.inputs(8, subject.width)[0])
     if y.shape != x.shape or not torch.isfinite(y).all():
         finite = int(torch.isfinite(y).sum())
-        raise Finding(f"curve() turns {tuple(x.shape)} into {tuple(y.shape)}, {finite} of it finite")
+        raise Finding(f"curve() turns {tuple(x.shape)} into {tuple(y.shape)}, with {finite} finite values")
     return f"from {y.min().item():.3g} to {y.max().item():.3g} on [-4, 4]"
 
 
@@ -242,7 +241,8 @@ def _gradient(subject: Subject) -> str:
         module = subject.make_fp64(**sharing)
         inputs = subject.inputs(3, subject.width, dtype=torch.float64)
         name = _wrong_gradient(module, inputs)
-        if name and _wrong_gradient(module, [x.detach() + 0.05 for x in inputs]):  # a step may have crossed a kink
+        # Retry, in case a finite difference crossed a kink.
+        if name and _wrong_gradient(module, [x.detach() + 0.05 for x in inputs]):
             if module.surrogate_gradient:
                 raise Finding(f"{prefix}the gradient of {name} is a surrogate, as declared", "note")
             if name in unreached_parameters(subject.make(**sharing), subject.width):
@@ -253,14 +253,14 @@ def _gradient(subject: Subject) -> str:
 
 
 def _wrong_gradient(module: Activation, inputs: Sequence[Tensor]) -> str | None:
-    """The first input or coefficient whose gradient differs from finite differences."""
+    """Returns the name of the first input or coefficient whose gradient does not match finite differences."""
 
     def compute(*_: Tensor) -> Tensor:
         return module.compute(*map(torch.clone, inputs))
 
     output = compute()
     steps: dict[str, Any] = {}
-    if torch.equal(output, output.float().double()):  # it uses fp32 inside: with fine steps, rounding would dominate
+    if torch.equal(output, output.float().double()):  # fp32 inside, so rounding would dominate small steps
         steps = {"eps": 1e-2, "atol": 1e-2, "rtol": 1e-2}
     for name, leaf in leaves_of(module, inputs).items():
         if not gradcheck(compute, leaf.requires_grad_(), raise_exception=False, **steps):
@@ -284,7 +284,7 @@ def _backward(subject: Subject) -> str:
 
 
 def _low_precision(subject: Subject, dtype: torch.dtype) -> str:
-    """Low-precision inputs, small and large, give the rounded fp64 result wherever the fp32 result is finite."""
+    """For small and large low-precision inputs, the output is the rounded fp64 result wherever fp32 is finite."""
     module = subject.make()
     exact = subject.make().double()
     worst = 0.0
@@ -298,19 +298,19 @@ def _low_precision(subject: Subject, dtype: torch.dtype) -> str:
         fits = is_finite & (expected.abs() < 0.99 * torch.finfo(dtype).max)
         roundoffs = (actual - expected).abs() / expected.abs().clamp(min=ERROR_FLOOR) / unit
         worst = max(worst, roundoffs[fits].nan_to_num(nan=torch.inf).max().item())
-    words = f"{worst:.2f} roundings from fp64 ({worst * unit:.1e} relative)"
+    words = f"{worst:.2f} unit roundoffs from fp64 ({worst * unit:.1e} relative)"
     if worst > MAX_ROUNDOFFS:
         raise Finding(f"{words}: more than {MAX_ROUNDOFFS}")
     return words
 
 
 def _range(subject: Subject) -> str:
-    """Rows of 0, and of 50 and 1e4 with either sign, have finite values and gradients in fp32."""
+    """Outputs and gradients are finite in fp32 for constant rows of 0, ±50 and ±1e4."""
     module = subject.make()
     values = []
     for x in (0.0, LARGE, -LARGE, HUGE, -HUGE):
         inputs = [torch.full((2, subject.width), x) for _ in subject.inputs(1)]
-        output = module(*inputs)[0, 0].item() + 0.0  # no -0
+        output = module(*inputs)[0, 0].item() + 0.0  # adding 0.0 turns -0.0 into 0.0
         text = f"f({x:g}) = {output:.3g}"
         gradients = gradients_of(module, module, inputs)
         not_finite = [name for name, gradient in gradients.items() if not gradient.isfinite().all()]
@@ -318,7 +318,7 @@ def _range(subject: Subject) -> str:
             text += f", with a non-finite gradient of {not_finite[0]}"
         if not_finite or not math.isfinite(output):
             if abs(x) == HUGE:
-                raise Finding(f"{text}: such an input would end training", "note")
+                raise Finding(f"{text}: such an input would make training diverge", "note")
             raise Finding(text)
         if abs(x) != LARGE:
             values.append(text)
@@ -326,7 +326,7 @@ def _range(subject: Subject) -> str:
 
 
 def _nan(subject: Subject) -> str:
-    """An input that is nan gives nan, and changes no other row."""
+    """A nan input gives a nan output, and does not spread to other outputs (other rows, if `whole_row` is set)."""
     module = subject.make()
     for index in range(len(subject.inputs(1))):
         inputs = subject.inputs(3, subject.width)
@@ -342,7 +342,7 @@ def _nan(subject: Subject) -> str:
 
 
 def _compiled(subject: Subject) -> str:
-    """It compiles to one graph in training and in evaluation mode, and outputs and gradients match eager mode."""
+    """The activation compiles to one graph in both modes, and its outputs and gradients match eager mode."""
     module = subject.make()
     inputs = subject.inputs(6, subject.width)
     torch.compiler.reset()  # all activations share one recompile limit
@@ -367,13 +367,13 @@ def _compiled(subject: Subject) -> str:
 
 
 def _infinity(subject: Subject) -> str:
-    """Notes the output for one infinite input. No output is wrong there."""
+    """Reports the outputs for +inf and -inf as a note. Any output is acceptable."""
     module = subject.make()
     values = []
     for x in (torch.inf, -torch.inf):
         inputs = subject.inputs(2, subject.width)
         inputs[0][0, 0] = x
-        output = module(*inputs)[0, 0].item() + 0.0  # no -0
+        output = module(*inputs)[0, 0].item() + 0.0  # adding 0.0 turns -0.0 into 0.0
         values.append(f"f({x:g}) = {output:.3g}")
     raise Finding(", ".join(values), "note")
 

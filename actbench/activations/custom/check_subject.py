@@ -1,4 +1,4 @@
-"""What the checks of check.py work with: the activation under test, its inputs and its gradients."""
+"""Helpers for check.py: the activation under test, its test inputs and its gradients."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -27,22 +27,22 @@ class Finding(Exception):
 
 @dataclass(frozen=True)
 class Subject:
-    """The activation under test: its class and the options to make it with."""
+    """The activation under test: its class and its constructor options."""
 
     cls: type[Activation]
     options: Mapping[str, Any] = field(default_factory=dict)
 
     @cached_property
     def width(self) -> int:
-        """The width F at which it is tested."""
+        """The width F at which the activation is tested."""
         return suitable_width(self.cls, self.options, WIDTH)
 
     def make(self, **overrides: Any) -> Activation:
-        """A new module, in evaluation mode."""
+        """Returns a new instance in evaluation mode."""
         return construct(self.cls, {**self.options, **overrides}, self.width).eval()
 
     def make_fp64(self, **overrides: Any) -> Activation:
-        """A new fp64 module whose coefficients are perturbed away from kinks and from their initial values."""
+        """Returns a new fp64 instance, with its coefficients perturbed away from kinks and their initial values."""
         module = self.make(**overrides).double()
         with torch.no_grad():
             for parameter in module.parameters():
@@ -51,14 +51,14 @@ class Subject:
         return module
 
     def inputs(self, *shape: int, amplitude: float = 2.0, dtype: torch.dtype = torch.float32) -> list[Tensor]:
-        """One tensor per input, in [-amplitude, amplitude]. Avoids round numbers, so it rarely hits a kink."""
+        """Returns one tensor per input, in [-amplitude, amplitude]. Avoids round numbers, where kinks tend to be."""
         positions = torch.arange(torch.Size(shape).numel(), dtype=torch.float64)
         phases = (0.3, 1.1) if is_gated(self.cls, self.options) else (0.3,)
         waves = [amplitude * torch.sin(1.7 * positions + phase) for phase in phases]
         return [wave.view(shape).to(dtype) for wave in waves]
 
     def sharings(self) -> dict[str, dict[str, Any]]:
-        """The sharing modes to test, as {message prefix: options}; the chosen mode comes first."""
+        """Returns the coefficient-sharing modes to test, as {message prefix: options}, the configured mode first."""
         modes: dict[str, dict[str, Any]] = {"": {}}
         is_left_open = "sharing" in options_model(self.cls).model_fields and "sharing" not in self.options
         if is_left_open and issubclass(self.cls, ElementwiseActivation):
@@ -81,8 +81,9 @@ def gradients_of(function: Callable[..., Tensor], module: nn.Module, inputs: Seq
     """Returns the function's gradients with respect to every input and trainable coefficient, by name."""
     inputs = [x.detach().requires_grad_() for x in inputs]
     leaves = leaves_of(module, inputs)
-    output = function(*map(torch.clone, inputs))  # it may overwrite them
-    weights = torch.cos(torch.arange(output.numel(), dtype=torch.float64)).to(output.dtype)  # each is different
+    output = function(*map(torch.clone, inputs))  # the function may modify its inputs in place
+    # A different weight per output.
+    weights = torch.cos(torch.arange(output.numel(), dtype=torch.float64)).to(output.dtype)
     loss = (output * weights.view_as(output)).sum()
     gradients = torch.autograd.grad(loss, list(leaves.values()), materialize_grads=True)
     return dict(zip(leaves, gradients, strict=True))
@@ -97,5 +98,5 @@ def within(limit: float, values: dict[str, Tensor], expected: dict[str, Tensor],
     worst = max(errors, key=lambda name: errors[name])
     if errors[worst] > limit:
         tensor = worst if worst.startswith("the ") else f"the gradient of {worst}"
-        raise Finding(f"{tensor} is {errors[worst]:.1e} from {reference}")
+        raise Finding(f"{tensor} differs by {errors[worst]:.1e} from {reference}")
     return errors[worst]

@@ -1,4 +1,4 @@
-"""Calls the constructor of a user's activation or block, and keeps it from changing the process."""
+"""Calls the constructor of a custom activation or block, and undoes its effects on global state."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 def construct_custom(
     cls: type[Activation], options: Mapping[str, Any], width: int | None, model: BlockContext | None = None
 ) -> Activation:
-    """Builds the activation with coefficients and buffers in at least fp32: in bf16, small updates would be lost.
+    """Builds the activation with coefficients and buffers in at least fp32, since bf16 would lose small updates.
 
-    Only a whole block has a `model`, whose seed it then starts from.
+    `model` is given only for a whole feed-forward block, which is then initialised with `model.seed`.
     """
     activation, _ = construct_as_written(cls, options, width, model)
     widen(activation)
@@ -39,11 +39,11 @@ def construct_custom(
 def construct_as_written(
     cls: Any, options: Mapping[str, Any], width: int | None, model: BlockContext | None = None
 ) -> tuple[Activation, set[str]]:
-    """Builds the activation in the dtypes that its code names. Also returns the torch settings that it changed.
+    """Builds the activation without upcasting it. Also returns the names of the torch settings that it changed.
 
-    It is built on the CPU, even if its constructor asks for a GPU.
+    The activation is built on the CPU, even if its constructor asks for a GPU.
     """
-    from actbench.activations.custom.cpu_only import CpuOnly  # it imports torch, which `--help` does not
+    from actbench.activations.custom.cpu_only import CpuOnly  # imports torch, which would slow down `--help`
 
     variant = cls.for_options(options) if is_wrapped_module(cls) else cls
     model = model or BlockContext()
@@ -58,7 +58,7 @@ def construct_as_written(
     with isolated(working_folder(cls)) as changed_settings, seeded(model.seed), CpuOnly() as cpu_only:
         activation = _initialised_block(variant, arguments) if is_block(options) else variant(**arguments)
     if cpu_only.was_asked_for_gpu:
-        activation.cpu()  # a module that chooses its kernel by device learns of the move here
+        activation.cpu()  # notifies modules that choose their kernel when they are moved
     if is_wrapped_module(cls) and "forward" in vars(activation):
         _adopt_chosen_forward(activation)
     if DTYPE in changed_settings or file_sets_dtype(cls):
@@ -70,10 +70,10 @@ def construct_as_written(
 
 
 def _initialised_block(cls: type[Activation], arguments: Mapping[str, Any]) -> Activation:
-    """Builds the block, and draws the parameters that it leaves as torch.empty for its model to fill."""
+    """Builds the block, and randomly initialises any parameters that its constructor leaves as torch.empty."""
     import torch
 
-    torch.set_deterministic_debug_mode("warn")  # new memory is then filled with nan; the caller restores the mode
+    torch.set_deterministic_debug_mode("warn")  # makes torch.empty fill with nan; the caller restores the mode
     block = cls(**arguments)
     for parameter in block.parameters():
         if not torch.nn.parameter.is_lazy(parameter) and parameter.isnan().all():
@@ -82,7 +82,7 @@ def _initialised_block(cls: type[Activation], arguments: Mapping[str, Any]) -> A
 
 
 def _adopt_chosen_forward(activation: Activation) -> None:
-    """Makes the `forward` that a constructor has assigned the user's function. It would hide actbench's own."""
+    """Moves a `self.forward` assigned by the constructor to `call`, so that it does not shadow Activation.forward."""
     chosen = inspect.unwrap(vars(activation)["forward"])
     if getattr(chosen, "__func__", None) is not type(activation).forward:  # as in torch.compile(self.forward)
         vars(activation)["call"] = vars(activation).pop("forward")

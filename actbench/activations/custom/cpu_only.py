@@ -1,7 +1,7 @@
 """Keeps a constructor's tensors on the CPU. Published activations often move them to CUDA if the machine has it.
 
-The checks feed an activation CPU tensors, and the model moves it to the training device afterwards. Moving it back
-after construction would not be enough: random initial values would come from the GPU's generator, which is not seeded.
+The checks run on CPU tensors, and the model moves the activation to the training device later. Moving it back to the
+CPU after construction is not enough, because random initial values would come from the GPU's unseeded generator.
 """
 
 from collections.abc import Callable, Sequence

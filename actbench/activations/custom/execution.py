@@ -1,6 +1,6 @@
-"""Executes a user's file together with the modules of its project, and notes which files it reads.
+"""Executes a user's file with the project modules that it imports, and records which files it reads.
 
-Each execution has a package of its own in `sys.modules`, so that one process can hold two versions of a helper module.
+Each execution gets its own package in `sys.modules`, so that one process can hold two versions of a helper module.
 """
 
 import contextlib
@@ -21,31 +21,33 @@ from actbench.activations.custom.isolation import DTYPE, as_script, is_installed
 from actbench.legacy.module_paths import with_current_import
 
 USER_MODULE = "actbench_user_activation_"
-COPY = re.compile(r"activation-[0-9a-f]{8}")  # a run's copy: a file of this name with .py, or a folder of files
+COPY = re.compile(r"activation-[0-9a-f]{8}")  # name of the source copy in a run: a .py file, or a folder
 SYSTEM = ("/dev/", "/proc/", "/sys/")
-MAX_DEPTH = 8  # calls from a user's line to `open`, as in pandas.read_csv; deeper down, libraries read their own caches
+# The most stack frames between user code and `open`, enough for pandas.read_csv. Deeper calls are usually libraries
+# reading their own caches.
+MAX_DEPTH = 8
 
 
 @dataclass
 class Execution:
     """One execution of a user's file."""
 
-    package: str  # the name that its modules are under
+    package: str  # the package in `sys.modules` that holds its modules
     path: Path
-    folders: list[Path]  # where it finds the modules of its project
+    folders: list[Path]  # searched for the project's modules
     path_before: list[str] = field(default_factory=lambda: list(sys.path))
-    values: dict[str, Any] = field(default_factory=dict)  # its globals
-    read: set[Path] = field(default_factory=set)  # the data files that its top level has read
-    import_roots: set[Path] = field(default_factory=set)  # the folders that its absolute imports have started from
-    other_roots: set[Path] = field(default_factory=set)  # the same, if PYTHONPATH or an editable install led there
-    changed: set[str] = field(default_factory=set)  # torch's settings that it set, and that were restored
+    values: dict[str, Any] = field(default_factory=dict)  # the file's globals
+    read: set[Path] = field(default_factory=set)  # the data files read by the file's top-level code
+    import_roots: set[Path] = field(default_factory=set)  # the folders in which absolute imports were resolved
+    other_roots: set[Path] = field(default_factory=set)  # import roots from PYTHONPATH or an editable install
+    changed: set[str] = field(default_factory=set)  # the torch settings that the file changed (since restored)
 
     def modules(self) -> list[ModuleType]:
-        """The file's module, and those of its project that it has imported so far."""
+        """Returns the file's module and the project modules that it has imported so far."""
         return [module for name, module in list(sys.modules.items()) if name.startswith(f"{self.package}.")]
 
     def module_files(self) -> set[Path]:
-        """The files of its `modules`, and with these the __init__.py of each package that the file is in."""
+        """Returns the files of `modules()`. If there are several, adds the __init__.py of each enclosing package."""
         files = set()
         for module in self.modules():
             if file := vars(module).get("__file__"):
@@ -64,13 +66,14 @@ _watchers: list[tuple[set[Path], set[Path]]] = []  # the files read and the file
 
 
 def execute(file: Path) -> Execution:
-    """Executes the file anew, and leaves the process as it was. Raises whatever the file raises."""
+    """Executes the file without caching, and restores global state afterwards. Propagates the file's exceptions."""
     path = absolute(file)
     folders = _project_folders(path)
     try:
         return _execute(path, folders)
     except Exception:
-        # Beside shapes/shapes.py, `import shapes` means that module to a script, and the folder to a package's code.
+        # Given shapes/shapes.py, `import shapes` means that module in a script, but the folder in package code.
+        # Retry with the second meaning.
         hiding = [folder for folder in folders[:-1] if _hides_a_package(folder, folders[:-1])]
         if not hiding:
             raise
@@ -78,7 +81,7 @@ def execute(file: Path) -> Execution:
 
 
 def _hides_a_package(folder: Path, packages: list[Path]) -> bool:
-    """Whether the folder holds a module with its own name, or with that of a package above it."""
+    """Whether the folder contains a module that is named like the folder itself, or like a package above it."""
     names = [package.name for package in packages if folder.is_relative_to(package)]
     return any((folder / f"{name}.py").is_file() for name in names)
 
@@ -103,7 +106,7 @@ def _execute(path: Path, folders: list[Path]) -> Execution:
             code = compile(source, str(path), "exec")  # an import loader might use stale bytecode
             exec(code, vars(module))
     for users_module in execution.modules():
-        vars(users_module).setdefault("print", _print_to_stderr)  # for the calls to come: stdout may be for JSON
+        vars(users_module).setdefault("print", _print_to_stderr)  # later prints must not corrupt JSON on stdout
         if DTYPE in execution.changed:
             constants_to_fp32(vars(users_module))
     return execution
@@ -114,17 +117,20 @@ def _print_to_stderr(*values: object, file: Any = None, **options: Any) -> None:
 
 
 def absolute(file: str | Path) -> Path:
-    """The path with its folders resolved. A file that is a link keeps its name, by which the code finds it."""
+    """Returns the absolute path with its folders resolved. A symlinked file keeps the name that the code uses."""
     return Path(file).parent.resolve() / Path(file).name
 
 
 def copy_folder(path: Path) -> Path | None:
-    """The folder of a run's copy that the file is in; None for a copy of a single file, and for any other file."""
+    """Returns the folder of the run's source copy that contains the file; None if the file is in no such folder."""
     return next((folder for folder in path.parents if COPY.fullmatch(folder.name)), None)
 
 
 def working_folder(cls: type) -> Path | None:
-    """The folder to construct the class in, so that relative paths lead to a run's copies; None if there are none."""
+    """Returns the working directory for the constructor, so that relative paths resolve inside a run's source copy.
+
+    Returns None if the class is not from a copied folder.
+    """
     execution = _executions.get(cls.__module__.partition(".")[0])
     return copy_folder(execution.path) if execution else None
 
@@ -136,19 +142,19 @@ def file_sets_dtype(cls: type) -> bool:
 
 
 def is_users_module(name: str) -> bool:
-    """Whether the module is a user's file, or one of its project that it has imported or is importing."""
+    """Whether the module is a user's file, or a project module imported by such a file."""
     return name.startswith(USER_MODULE) or any(_project_root(name, execution) for execution in _running)
 
 
 def own_modules() -> list[str]:
-    """The names of the imported modules that are a user's own code, outside any execution."""
+    """Returns the names of the imported modules that are user code but belong to no Execution."""
     packages = {name for name in list(sys.modules) if "." not in name and _is_own(name)}
     return [name for name in list(sys.modules) if name.partition(".")[0] in packages]
 
 
 @contextlib.contextmanager
 def watching_reads() -> Iterator[set[Path]]:
-    """Yields a set that collects the data files which a user's code reads, or tries to, without having written them."""
+    """Yields a set that collects the data files that user code tries to read, except files that it wrote first."""
     _install_audit_hook()
     read: set[Path] = set()
     _watchers.append((read, set()))
@@ -160,7 +166,7 @@ def watching_reads() -> Iterator[set[Path]]:
 
 @contextlib.contextmanager
 def without_project(file: Path) -> Iterator[None]:
-    """Keeps the body from importing the modules of the file's project, even if its folders are on `sys.path`."""
+    """Prevents imports from the file's project inside the context, even if its folders are on `sys.path`."""
     folders = _project_folders(absolute(file))
     path_before = list(sys.path)
     hidden = _take_own_modules()
@@ -173,7 +179,7 @@ def without_project(file: Path) -> Iterator[None]:
         sys.modules.update(hidden)
 
 
-@functools.cache  # a hook cannot be removed
+@functools.cache  # installs the hook only once, since audit hooks cannot be removed
 def _install_audit_hook() -> None:
     sys.addaudithook(_note_opened_file)
 
@@ -195,9 +201,9 @@ def _is_data_file(path: Path) -> bool:
 
 
 def _is_users_call() -> bool:
-    """Whether the file that is being opened was asked for by a user's code, and not by an import."""
+    """Whether the current `open` call comes from user code, rather than from an import."""
     frame: FrameType | None = inspect.currentframe()
-    for _ in range(MAX_DEPTH + 2):  # this function and the hook
+    for _ in range(MAX_DEPTH + 2):  # 2 extra frames for this function and the hook
         if frame is None or frame.f_code.co_filename.startswith("<frozen importlib"):
             return False
         if is_users_module(str(frame.f_globals.get("__name__"))):
@@ -207,7 +213,7 @@ def _is_users_call() -> bool:
 
 
 def _package_root(path: Path) -> Path:
-    """The folder above the outermost package that the file is in; its own folder if it is in none."""
+    """Returns the parent of the file's outermost package, or the file's folder if it is not in a package."""
     root = path.parent
     while (root / "__init__.py").is_file() and root not in (root.parent, copy_folder(path)):
         root = root.parent
@@ -215,7 +221,7 @@ def _package_root(path: Path) -> Path:
 
 
 def _project_folders(path: Path) -> list[Path]:
-    """The file's folder and those above it: up to its package's, or up to the working directory if that is higher."""
+    """Returns the file's parent folders up to its package root, or up to the working directory if that is higher."""
     top = copy_folder(path)
     if top is None and COPY.fullmatch(path.stem):
         return []
@@ -227,7 +233,7 @@ def _project_folders(path: Path) -> list[Path]:
 
 
 def _project_root(name: str, execution: Execution) -> Path | None:
-    """The folder of the execution's project that the module was imported from; None if it is from elsewhere."""
+    """Returns the project folder that the module was imported from; None if it is not part of the project."""
     location = _location(sys.modules.get(name))
     if location is None or is_installed(location):
         return None
@@ -235,12 +241,12 @@ def _project_root(name: str, execution: Execution) -> Path | None:
     root = location.parents[depth]
     if root in execution.folders or str(root) in _added_to_path(execution):
         return root
-    has_project = bool(execution.folders)  # a run's copy of a single file has none
+    has_project = bool(execution.folders)  # false for a run's copy of a single file
     return root if has_project and _is_own(name.partition(".")[0]) else None
 
 
 def _is_own(package: str) -> bool:
-    """Whether an imported top-level module or package is Python code that is not installed, and not the program."""
+    """Whether an imported top-level module or package is user code: Python source, not installed, not __main__."""
     if package.startswith(("__", USER_MODULE)):
         return False
     location = _location(sys.modules.get(package))
@@ -266,13 +272,13 @@ def _added_to_path(execution: Execution) -> list[str]:
 
 @contextlib.contextmanager
 def _importing_from_project(execution: Execution) -> Iterator[None]:
-    """Lets the body import the modules of its project, and afterwards moves them into the execution's package."""
+    """Makes the project's modules importable inside the context, then moves them into the execution's package."""
     entries = [str(folder) for folder in execution.folders]
     hidden = _take_own_modules() if execution.folders else {}
     modules_before = set(sys.modules)
     wrote_no_bytecode = sys.dont_write_bytecode
-    # Installed packages come before a project's modules, so a neighbour named datasets.py breaks nothing. But a run's
-    # copy comes before its original, which may be on the path too.
+    # Installed packages take precedence over project modules, so that a local datasets.py shadows nothing. A run's
+    # source copy goes first, however, because the original may be on the path too.
     is_copy = copy_folder(execution.path) is not None
     sys.path[:] = [*entries, *sys.path] if is_copy else [*sys.path, *entries]
     sys.dont_write_bytecode = True
@@ -283,7 +289,7 @@ def _importing_from_project(execution: Execution) -> Iterator[None]:
     finally:
         _running.pop()
         new = [name for name in list(sys.modules) if name not in modules_before and not name.startswith(USER_MODULE)]
-        roots = {name: _project_root(name, execution) for name in new}  # all of them before any module is renamed
+        roots = {name: _project_root(name, execution) for name in new}  # computed before any module is renamed
         for name, root in roots.items():
             if root is not None:
                 _adopt(name, root, execution)
@@ -294,12 +300,12 @@ def _importing_from_project(execution: Execution) -> Iterator[None]:
 
 
 def _take_own_modules() -> dict[str, ModuleType]:
-    """Takes a user's modules out of `sys.modules`, as in a notebook, so that they are imported anew."""
+    """Removes user modules (imported by a notebook, say) from `sys.modules`, so that they are imported again."""
     return {name: sys.modules.pop(name) for name in own_modules()}
 
 
 def _adopt(name: str, root: Path, execution: Execution) -> None:
-    """Renames an imported module of the project. It stays in `sys.modules`, where torch.compile looks it up."""
+    """Moves a project module into the execution's package. It stays in `sys.modules`, where torch.compile needs it."""
     module = sys.modules.pop(name)
     module.__name__ = f"{execution.package}._imported.{name}"
     sys.modules[module.__name__] = module
@@ -315,7 +321,7 @@ def _adopt(name: str, root: Path, execution: Execution) -> None:
 
 
 def constants_to_fp32(values: dict[str, Any]) -> None:
-    """Casts the tensors that code has made in its own default dtype, since the activation will receive fp32."""
+    """Casts the floating-point tensors among `values` to fp32, in place, to match the activation's fp32 inputs."""
     import torch
 
     for value in values.values():

@@ -1,4 +1,4 @@
-"""Treats a function that returns a module, as `def feed_forward(dim): return nn.Sequential(...)`, as a module class."""
+"""Turns a function that returns a module, such as `def ffn(dim): return nn.Sequential(...)`, into a module class."""
 
 import contextlib
 import functools
@@ -13,21 +13,21 @@ from actbench.activations.context import on_cpu
 from actbench.activations.custom.blocks.arguments import block_arguments
 from actbench.activations.custom.isolation import isolated, silenced
 
-SIZE = 64  # for every argument that needs a value
+SIZE = 64  # passed for every required argument
 
 
 def is_factory(function: Any) -> bool:
-    """Whether it returns a module when it is given sizes. An activation fails on those, or returns a number."""
+    """Whether the function returns a module when called with sizes. An activation would fail or return a number."""
     if isinstance(function, type | nn.Module):
         return False
-    with contextlib.suppress(Exception), silenced(), on_cpu(), isolated():  # a user's own code may raise anything
+    with contextlib.suppress(Exception), silenced(), on_cpu(), isolated():  # user code may raise anything
         required = {each.name: SIZE for each in parameters_of(function) if each.default is each.empty}
         return isinstance(function(**required | block_arguments(function, {}, SIZE, BlockContext())), nn.Module)
     return False
 
 
 def class_of(factory: Callable[..., nn.Module], name: str) -> type[nn.Module]:
-    """A module class whose constructor has the factory's arguments, and which holds what that returns."""
+    """Returns a module class that takes the factory's arguments and wraps the module that the factory returns."""
 
     def __init__(self: nn.Module, **arguments: Any) -> None:
         nn.Module.__init__(self)

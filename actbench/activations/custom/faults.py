@@ -1,7 +1,7 @@
 """Finds an activation's faults before training, by calling it on a few rows (N, F).
 
-These tests are quick and run for every recipe. The thorough ones of `activations check` are in check.py.
-Loading a run repeats `smoke_test`, so that must accept whatever a released version has trained.
+These checks are quick and run for every recipe. The thorough checks of `activations check` are in check.py.
+`smoke_test` also runs when a run is loaded, so it must accept every activation that a released version could train.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ if TYPE_CHECKING:
 MIXES_TOKENS = "mixes tokens, which would leak future tokens in a GPT: work on dim=-1 alone"
 UNREGISTERED = "uses a parameter that is neither trained nor saved: make it an attribute, or use nn.ParameterList"
 NO_GRADIENT = (
-    "gets no gradient, so it never learns: use it as a tensor, without .item(), float() or .detach(), "
-    "or give it requires_grad=False"
+    "gets no gradient, so it is never trained: use it as a tensor, without .item(), float() or .detach(), "
+    "or set requires_grad=False"
 )
-TOO_LATE = "too late to be trained or loaded: make it in __init__, whose argument `width` receives the width"
+TOO_LATE = "too late to be trained or loaded: create it in __init__, whose argument `width` receives the width"
 OTHER_AXIS = (
     "works on an axis that holds the features in (tokens, F), but the tokens in (B, T, F). If it means the features, "
     "write dim=-1; an activation must not mix tokens"
 )
-ROUNDING = 1e-4  # relative to a tensor's largest value
-MANY_ROWS = 1024  # enough to reach the experts of a mixture
+ROUNDING = 1e-4  # tolerance, relative to a tensor's largest absolute value
+MANY_ROWS = 1024  # enough tokens to reach the experts of a mixture of experts
 
 
 def example_inputs(activation: Activation, width: int) -> list[Tensor]:
@@ -46,21 +46,21 @@ def example_inputs(activation: Activation, width: int) -> list[Tensor]:
 
 
 def smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) -> None:
-    """Builds the activation and runs it on two rows, forward and backward. Raises whatever is wrong with it."""
+    """Builds the activation and runs it forward and backward on two rows. Raises an exception if it is faulty."""
     import torch
 
     name = cls.__name__
     if not hasattr(cls, "compute"):
         raise ValueError(f"{name} has no compute(self, x)")
     x = torch.linspace(-1, 1, 2 * width).view(2, width).requires_grad_()
-    inputs = [x, x] if is_gated(cls, options) else [x]  # cloned for each call: in a model they are not leaves
+    inputs = [x, x] if is_gated(cls, options) else [x]  # cloned for each call, since real inputs are not leaves
 
     activation, settings = construct_as_written(cls, options, width)
-    if DEVICE in settings:  # torch cannot undo that where models are built on the meta device
-        raise ValueError(f"{name}'s constructor sets the default device: leave that to hardware.device")
+    if DEVICE in settings:  # torch cannot undo this while a model is being built on the meta device
+        raise ValueError(f"{name}'s constructor sets the default device: use hardware.device instead")
     widen(activation.eval())
     state_before = _state_of(activation)
-    _kept_alive = list(activation.parameters())  # so that no new parameter gets the id of an old one
+    _kept_alive = list(activation.parameters())  # keeps Python from reusing their ids for new parameters
 
     shape = activation.compute(*map(torch.clone, inputs)).shape
     y = activation(*map(torch.clone, inputs))
@@ -71,41 +71,42 @@ def smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) ->
         raise ValueError(f"{name} turns dtype {x.dtype} into {y.dtype}; {rule}")
     if is_block(options):
         if not matrix_parameters(activation):
-            raise ValueError(f"{name} has no matrix, so it is no whole block: leave out --block or {BLOCK}")
+            raise ValueError(f"{name} has no weight matrix, so it is not a whole block: omit --block or {BLOCK}")
     elif is_wrapped_module(cls) and _mixes_two_rows(activation, width):
         raise ValueError(f"{name} {MIXES_TOKENS}")
 
     if y.requires_grad:
         y.sum().backward()
-        # A second step fails if the constructor has computed with a parameter.
+        # A second backward pass fails if the constructor stored a tensor computed from a parameter.
         activation.train()
         activation(*map(torch.clone, inputs)).sum().backward()
     changed_keys = [key for key, _ in _state_of(activation).items() ^ state_before.items()]
     if changed_keys:
-        raise ValueError(f"{name} makes {min(changed_keys)} when it is called, {TOO_LATE}")
+        raise ValueError(f"{name} creates {min(changed_keys)} when it is called, {TOO_LATE}")
 
 
 def matrix_parameters(module: nn.Module) -> dict[str, nn.Parameter]:
-    """The parameters with two or more axes, by name. A gain of shape (1, 1, D) is not among them."""
+    """Returns the parameters with at least two axes longer than 1, by name. This excludes a gain of shape (1, 1, D)."""
     return {name: value for name, value in module.named_parameters() if sum(size > 1 for size in value.shape) > 1}
 
 
 def perturbed(activation: Activation) -> Activation:
-    """Moves its parameters off their start, as training will. A part that starts at zero would hide what it does."""
+    """Adds noise to the parameters in place, so that zero-initialised parts affect the output, as after training."""
     import torch
 
-    tables = matrix_parameters(activation)
+    matrices = matrix_parameters(activation)
     with torch.no_grad(), seeded():
         for name, parameter in activation.named_parameters():
-            if parameter.is_floating_point() and name in tables:
+            if parameter.is_floating_point() and name in matrices:
                 parameter.add_(torch.randn_like(parameter) * min(0.1, max(parameter.shape) ** -0.5))
             elif parameter.is_floating_point():
-                parameter.add_(0.05 + 0.1 * torch.rand_like(parameter))  # upwards, since it may have to stay positive
+                # Positive, as some coefficients must stay positive.
+                parameter.add_(0.05 + 0.1 * torch.rand_like(parameter))
     return activation
 
 
 def are_close(a: Tensor, b: Tensor) -> bool:
-    """Whether they differ by no more than rounding, as two results of a solver or of a matrix product may."""
+    """Whether the tensors are equal up to rounding error, such as that of a solver or a matrix multiplication."""
     if a.shape != b.shape or not a.is_floating_point() or not a.numel():
         return a.equal(b)
     a, b = (tensor.nan_to_num(0, 0, 0) for tensor in (a, b))
@@ -127,7 +128,7 @@ def _state_of(activation: Activation) -> dict[str, Any]:
 
 
 def _mixes_two_rows(activation: Activation, width: int) -> bool:
-    """Whether the output for the first of two rows changes with the second."""
+    """Whether the output for the first of two rows depends on the second row."""
     import torch
 
     x = torch.linspace(-1, 1, 2 * width).view(2, width)
@@ -139,26 +140,27 @@ def _mixes_two_rows(activation: Activation, width: int) -> bool:
 
 
 def _call(activation: Activation, x: Tensor) -> Tensor:
-    """Calls it on copies of x, which is both gate and value for a gated one."""
+    """Calls the activation on a copy of x. A gated activation receives x as both gate and value."""
     return activation(x.clone(), x.clone()) if activation.gated else activation(x.clone())
 
 
 def mixes_tokens(build: Callable[[], Activation], width: int, length: int, *, training: bool) -> bool:
-    """Whether a token's output depends on others, in two sequences of that length, once the parameters have moved."""
+    """Whether a token's output depends on other tokens. Tested on two sequences, with perturbed parameters."""
     import torch
 
     def output(x: Tensor, seed: int = 0) -> Tensor:
-        activation = perturbed(build()).train(training)  # a new one, since a call may change its state
+        activation = perturbed(build()).train(training)  # a new instance, since a call may change its state
         with seeded(seed):
             return _call(activation, x)
 
     with seeded():
         x, other = torch.randn(2, 2, length, width)
-        half = torch.rand(2, length) < 0.5  # scattered, so that the two halves meet at every distance
+        half = torch.rand(2, length) < 0.5  # a random mask, so that dependencies at any distance are covered
     y = output(x.requires_grad_())
     is_random = not are_close(y, output(x, seed=1))
     for is_kept in (half, ~half):
-        if is_random and y.requires_grad:  # which numbers an expert draws for a token depends on its other tokens
+        # An expert's random numbers for a token depend on its other tokens, so compare gradients instead of outputs.
+        if is_random and y.requires_grad:
             (gradient,) = torch.autograd.grad(y[is_kept].square().sum(), x, retain_graph=True, materialize_grads=True)
             if gradient[~is_kept].nan_to_num().any():
                 return True
@@ -168,7 +170,7 @@ def mixes_tokens(build: Callable[[], Activation], width: int, length: int, *, tr
 
 
 def means_other_axis(activation: Any, width: int) -> bool:
-    """Whether plain code that receives (N, F) would also take (1, N, F), but compute something else."""
+    """Whether wrapped code accepts both (N, F) and (1, N, F) but gives different results, as with dim=1."""
     import torch
 
     def output(*shape: int) -> Tensor:
@@ -176,7 +178,7 @@ def means_other_axis(activation: Any, width: int) -> bool:
             inputs = [torch.randn(shape) for _ in example_inputs(activation, width)]
             return activation.call(*activation.arguments(*inputs))
 
-    with suppress(Exception):  # it takes only one of the two, or it is no plain code
+    with suppress(Exception):  # it accepts only one of the two shapes, or is not wrapped code
         perturbed(activation).eval()
         of_rows, of_sequence = output(6, width), output(1, 6, width)
         return of_sequence.shape == (1, 6, width) and not are_close(of_rows, of_sequence[0])
@@ -184,27 +186,27 @@ def means_other_axis(activation: Any, width: int) -> bool:
 
 
 def loose_tensors(activation: Activation) -> dict[str, Tensor]:
-    """The tensors that are plain attributes of it or of its parts, by name. Nothing moves them to a GPU."""
+    """Returns the tensor attributes that are neither parameters nor buffers, by name. `.to()` does not move them."""
     from torch import Tensor
 
     loose = {}
     for path, module in activation.named_modules():
         for key, value in vars(module).items():
-            is_recomputed = bool(path) and getattr(value, "grad_fn", None)  # as by weight_norm, before every call
+            is_recomputed = bool(path) and getattr(value, "grad_fn", None)  # e.g. by weight_norm, before every call
             if isinstance(value, Tensor) and (value.requires_grad or value.dim()) and not is_recomputed:
                 loose[f"{path}.{key}".lstrip(".").removeprefix("module.")] = value
     return loose
 
 
 def loose_tensor_message(name: str, tensor: Tensor) -> str:
-    """Says what is wrong with one of the `loose_tensors`."""
+    """Returns the error message for one of the `loose_tensors`."""
     key = name.rpartition(".")[2]
     remedy = f"nn.Parameter({key})" if tensor.requires_grad else f'self.register_buffer("{key}", ...)'
     return f"self.{name} is a tensor, but neither an nn.Parameter nor a buffer: make it {remedy}"
 
 
 def changes_buffers(activation: Activation, width: int) -> bool:
-    """Whether a call in training changes the activation's state, as it does a batch norm's running statistics."""
+    """Whether a forward pass changes a buffer, such as the running statistics of a batch norm."""
     import torch
 
     before = [buffer.clone() for buffer in activation.buffers()]
@@ -214,7 +216,7 @@ def changes_buffers(activation: Activation, width: int) -> bool:
 
 
 def unsaved_state(activation: Activation, width: int) -> list[str]:
-    """The attributes that change with every call in training, as a count of steps does, and are in no state dict."""
+    """Returns the attributes that change from call to call, like a step counter, but are not in the state dict."""
     from torch import Tensor
 
     def after_a_call() -> dict[str, str]:
@@ -225,7 +227,7 @@ def unsaved_state(activation: Activation, width: int) -> list[str]:
         for module in activation.modules():
             for name, value in (vars(module) | dict(module.named_buffers(recurse=False))).items():
                 if isinstance(value, int | float):
-                    values[name] = repr(value)  # as a number, nan would differ even from itself
+                    values[name] = repr(value)  # compared as text, since nan != nan
                 elif isinstance(value, Tensor) and id(value) not in saved:
                     values[name] = repr(value.tolist())
         return values
@@ -235,7 +237,7 @@ def unsaved_state(activation: Activation, width: int) -> list[str]:
 
 
 def unreached_parameters(activation: Activation, width: int) -> list[str]:
-    """The trainable parameters that no gradient reaches in training."""
+    """Returns the names of the trainable parameters that receive no gradient in training mode."""
     import torch
 
     def reached_by(n_rows: int) -> set[str]:
@@ -247,21 +249,21 @@ def unreached_parameters(activation: Activation, width: int) -> list[str]:
 
     perturbed(activation).train()
     by_few, by_many = reached_by(2), reached_by(MANY_ROWS)
-    # Where more rows reach more parameters, tokens are routed. Further rows would reach the other experts too.
+    # If more rows reach more parameters, tokens are routed to experts. Assume that the other experts are reachable too.
     routed = {re.sub(r"\d+", "", name) for name in by_many - by_few}
     unreached = [name for name, value in activation.named_parameters() if value.requires_grad and name not in by_many]
     return [name for name in unreached if re.sub(r"\d+", "", name) not in routed]
 
 
 def changed_settings(activation: Activation, width: int) -> set[str]:
-    """Returns the names of the torch settings that a call changes. In training, nothing would restore them."""
+    """Returns the names of the torch settings that a forward pass changes. Training would not restore them."""
     with isolated() as changed:
         activation(*example_inputs(activation, width))
     return changed
 
 
 def has_unregistered_parameters(activation: Activation, width: int) -> bool:
-    """Whether the output depends on a learnable tensor that is not among the parameters. Freezes the activation."""
+    """Whether the output depends on a trainable tensor that is not a registered parameter. Freezes the activation."""
     activation.requires_grad_(False).eval()
     output = activation(*example_inputs(activation, width))
     return bool(output.requires_grad)

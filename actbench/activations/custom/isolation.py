@@ -1,6 +1,7 @@
-"""Keeps a user's code from changing the process: its settings are undone, and its output goes to stderr.
+"""Isolates user code from the process: global settings are restored afterwards, and its output goes to stderr.
 
-Otherwise a line such as `torch.set_default_dtype(torch.float64)` would change the whole model, in one run of a pair.
+Otherwise a line such as `torch.set_default_dtype(torch.float64)` would change the whole model in one of two paired
+runs, and confound the comparison.
 """
 
 import contextlib
@@ -38,16 +39,16 @@ def _installed_folders() -> list[Path]:
 
     standard_library = Path(sysconfig.get_path("stdlib"))
     actbench = Path(__file__).parents[2]
-    beside_torch = Path(torch.__file__).parents[1]  # it has another name after `pip install --target`
+    beside_torch = Path(torch.__file__).parents[1]  # not called site-packages after `pip install --target`
     return [standard_library.resolve(), actbench.resolve(), beside_torch.resolve()]
 
 
 @contextlib.contextmanager
 def isolated(folder: Path | None = None) -> Iterator[set[str]]:
-    """Runs the body seeded, in fp32 and in `folder`, and then restores the settings of torch and of the process.
+    """Runs code with a fixed seed, in fp32 and in `folder`, then restores the settings of torch and the process.
 
-    Yields a set that afterwards holds the names of the torch settings that the body changed. Raises ValueError if it
-    patches torch.
+    Yields a set that, on exit, holds the names of the torch settings that the code changed. Raises ValueError if the
+    code monkey-patches torch.
     """
     import torch
 
@@ -61,10 +62,10 @@ def isolated(folder: Path | None = None) -> Iterator[set[str]]:
 
 @contextlib.contextmanager
 def as_script(path: Path) -> Iterator[None]:
-    """Lets the body run a script's top level without a user: it gets no arguments and no input, and opens no window.
+    """Runs a script's top-level code non-interactively: no command-line arguments, empty stdin and no plot windows.
 
-    What it writes to stdout, also from a subprocess or from C, goes to stderr. Its warning filters and its set-up of
-    logging are undone.
+    Its stdout, including that of subprocesses and C code, is redirected to stderr. Its changes to the warning filters
+    and the logging configuration are undone.
     """
     root = logging.getLogger()
     with contextlib.ExitStack() as undo:
@@ -75,7 +76,7 @@ def as_script(path: Path) -> Iterator[None]:
         sys.stdin = io.StringIO()
         root.handlers = list(root.handlers)
         os.environ["MPLBACKEND"] = "agg"  # `isolated` restores the environment
-        if "matplotlib" in sys.modules and "matplotlib.pyplot" not in sys.modules:  # it has read that variable already
+        if "matplotlib" in sys.modules and "matplotlib.pyplot" not in sys.modules:  # it has already read MPLBACKEND
             sys.modules["matplotlib"].use("agg")
         undo.enter_context(warnings.catch_warnings())
         with contextlib.suppress(OSError):  # one of the two streams is closed
@@ -88,16 +89,16 @@ def as_script(path: Path) -> Iterator[None]:
 
 @contextlib.contextmanager
 def silenced() -> Iterator[None]:
-    """Drops what the body prints, for code that the user has seen run once already."""
+    """Discards stdout and stderr. Used when running code again whose output the user has already seen."""
     with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
         yield
 
 
 @contextlib.contextmanager
 def _unpatched() -> Iterator[None]:
-    """Raises ValueError if the body replaces a part of torch that the model is built from, or hooks into all modules.
+    """Raises ValueError if the code monkey-patches a part of torch that models use, or registers a global module hook.
 
-    Undoing it alone would not do: the activation itself may rely on the change.
+    Silently undoing the patch is not enough, because the activation itself may rely on it.
     """
     import torch
     from torch import nn
@@ -117,17 +118,17 @@ def _unpatched() -> Iterator[None]:
                 del hooks[key]
                 changes.append("adds a hook to all modules")
     if changes:
-        raise ValueError(f"it {changes[0]}, which would change the whole model: keep the change to the activation")
+        raise ValueError(f"it {changes[0]}, which would change the whole model: limit the change to the activation")
 
 
 def _undo_patches(owner: Any, originals: dict[str, Any]) -> list[str]:
-    """Restores the functions and classes of a module or class, also inherited ones. Returns the replaced names."""
+    """Restores the patched callables of a module or class, including inherited ones, and returns their names."""
     replaced = []
     for name, value in list(vars(owner).items()):
         if originals.get(name) is value:
             continue
         original = originals.get(name, _inherited(owner, name))
-        if callable(original) and value is not original and not _is_librarys_wrapper(value):
+        if callable(original) and value is not original and not _is_library_wrapper(value):
             replaced.append(name)
             if name in originals:
                 setattr(owner, name, original)
@@ -144,8 +145,8 @@ def _inherited(owner: Any, name: str) -> Any:
     return None
 
 
-def _is_librarys_wrapper(value: Any) -> bool:
-    """Whether a library has made the function around one of its own, as torch.compile does with Module.__init__."""
+def _is_library_wrapper(value: Any) -> bool:
+    """Whether the value is an installed library's wrapper of installed code, like torch.compile's Module.__init__."""
     if not isinstance(value, FunctionType) or not value.__closure__:
         return False
     functions = [function for function in (value, inspect.unwrap(value)) if isinstance(function, FunctionType)]
@@ -154,7 +155,7 @@ def _is_librarys_wrapper(value: Any) -> bool:
 
 @cache
 def _global_hooks() -> list[dict[int, Any]]:
-    """The hooks that run before and after the forward pass of every module. Only a hook's handle leads to them."""
+    """Returns torch's registries of global forward hooks and pre-hooks. Only a hook's handle exposes them publicly."""
     from torch.nn.modules.module import register_module_forward_hook, register_module_forward_pre_hook
 
     registries: list[Any] = []
@@ -166,7 +167,7 @@ def _global_hooks() -> list[dict[int, Any]]:
 
 @contextlib.contextmanager
 def _restoring(settings: list[Setting]) -> Iterator[set[str]]:
-    """Restores the settings that the body changes. Yields a set that afterwards holds their names."""
+    """Restores the given settings on exit. Yields a set that then holds the names of the settings that had changed."""
     before = [_read(get) for _, get, _ in settings]
     changed: set[str] = set()
     try:
@@ -181,7 +182,7 @@ def _restoring(settings: list[Setting]) -> Iterator[set[str]]:
 def _read(get: Callable[[], Any]) -> Any:
     try:
         return get()
-    except RuntimeError:  # torch's older getters of the precision refuse once its newer setters have been used
+    except RuntimeError:  # torch's older precision getters raise once its newer setters have been used
         return None
 
 
@@ -193,7 +194,7 @@ def _torch_settings() -> list[Setting]:
         return name, partial(getattr, owner, key), partial(setattr, owner, key)
 
     def default_device() -> tuple[torch.device, bool]:
-        """Also returns whether one is set at all: even "cpu" sends every operation through Python."""
+        """Returns the default device and whether it was set. Even setting "cpu" routes every op through Python."""
         return torch.get_default_device(), torch.overrides.has_torch_function((None,))
 
     def set_default_device(before: tuple[torch.device, bool]) -> None:

@@ -23,7 +23,7 @@ DEVICE_HINT = (
     "actbench moves the activation between devices: create its tensors in the constructor, as parameters or buffers, "
     "or give them the input's device with .to(x.device)"
 )
-UNTRUSTED_MARKER = ".code-not-allowed"  # in the folder of a run that was imported with code
+UNTRUSTED_MARKER = ".code-not-allowed"  # a file in the folder of an imported run that contains code
 
 Stamps = dict[Path, Any]  # for each file, a value that changes when it is edited
 
@@ -31,11 +31,11 @@ _executed: dict[Path, tuple[Execution, Stamps]] = {}
 
 
 def module_file(module: str) -> Path | None:
-    """The Python file of a module that is a user's own code, and not installed. Nothing is imported."""
+    """Returns the Python file of a user's module without importing it; None if it is installed or has no such file."""
     package, *parts = module.split(".")
     try:
         spec = importlib.util.find_spec(package)
-    except ValueError:  # made in memory, as __main__ is in a notebook
+    except ValueError:  # the module has no spec, like __main__ in a notebook
         return None
     for part in parts:
         spec = spec and PathFinder.find_spec(part, list(spec.submodule_search_locations or []))
@@ -46,9 +46,9 @@ def module_file(module: str) -> Path | None:
 
 
 def from_file(path: Path, name: str) -> type[Activation]:
-    """The activation that a file defines as `name`, or registers as `name`: a class, an nn.Module or a function.
+    """Returns the activation that a file defines or registers as `name`: a class, an nn.Module or a function.
 
-    Raises BadInput, also for the code of an imported run that the user has not allowed to run.
+    Raises BadInput if it cannot be loaded, or if the file belongs to an imported run that the user has not trusted.
     """
     if not path.is_file():
         reason = "a folder, not a file" if path.is_dir() else "no such file"
@@ -61,7 +61,7 @@ def from_file(path: Path, name: str) -> type[Activation]:
 
 
 def from_module(module_name: str, name: str) -> type[Activation]:
-    """The activation `name` of an installed module. Raises BadInput."""
+    """Returns the activation `name` from an installed module. Raises BadInput if it cannot be loaded."""
     if module_name not in sys.modules:
         try:
             with isolated():
@@ -71,19 +71,19 @@ def from_module(module_name: str, name: str) -> type[Activation]:
             hint = NAME_HINT if isinstance(error, ImportError) else ""
             raise BadInput(Problem(message, hint=hint)) from error
     module = sys.modules[module_name]
-    lazy_attribute = {}  # a module may make an attribute only when it is asked for
+    lazy_attribute = {}  # a module-level __getattr__ may create the attribute on demand
     if hasattr(module, name):
         lazy_attribute[name] = getattr(module, name)
     return activation_in(vars(module) | lazy_attribute, name, module_name)
 
 
 def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activation]:
-    """The activation `name` among a module's globals. Raises BadInput."""
+    """Returns the activation `name` from a module's globals. Raises BadInput if it is missing or unusable."""
     from actbench.activations.base import Activation
     from actbench.activations.custom.adapter import as_activation
 
-    defined = {}  # in the module itself, and not imported into it
-    registered = {}  # its classes that have a `name`, by that name
+    defined = {}  # defined in the module itself, not imported into it
+    registered = {}  # the Activation subclasses that set `name`, keyed by that name
     for key, value in values.items():
         if getattr(value, "__module__", "") != values["__name__"]:
             continue
@@ -105,7 +105,7 @@ def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activat
 
 
 def stamps(files: Iterable[Path]) -> Stamps:
-    """What changes with an edit of each file: the contents of Python code, and the size and time of a data file."""
+    """Returns a value per file for detecting edits: the contents of a .py file, or a data file's size and mtime."""
     by_file: Stamps = {}
     for file in files:
         if not file.is_file():
@@ -119,7 +119,7 @@ def stamps(files: Iterable[Path]) -> Stamps:
 
 
 def loaded(path: Path) -> Execution:
-    """The file's execution. There is a new one only after an edit of it, or of a file that it imports or reads."""
+    """Executes the file and caches the result until the file, or a file that it imports or reads, is edited."""
     key = absolute(path)
     if key in _executed:
         execution, stamps_then = _executed[key]
@@ -135,7 +135,7 @@ def loaded(path: Path) -> Execution:
 
 def _hint(error: BaseException) -> str:
     if isinstance(error, SystemExit | EOFError):
-        return "the file is imported without arguments or input: put its script under `if __name__ == '__main__':`"
+        return "the file is imported without arguments or input: put script code under `if __name__ == '__main__':`"
     if isinstance(error, ImportError) and "relative import" in str(error):
         return "a package needs an __init__.py in each of its folders"
     return ""
@@ -153,5 +153,5 @@ def error_text(error: BaseException, where: str = "") -> str:
 
 
 def shown(path: Path) -> Path:
-    """The path for a message: from the working directory if it is below that."""
+    """Returns the path for use in a message: relative to the working directory if it lies inside it."""
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path

@@ -1,6 +1,6 @@
-"""Verifies before training that a run's copy of an activation will compute what the user's file computes.
+"""Verifies before training that the source copy stored in a run computes the same results as the user's file.
 
-The copy is written to a temporary folder and run there, as an evaluation on another machine would run it.
+The copy is written to a temporary folder and executed there, which simulates an evaluation on another machine.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ from actbench.activations.registry import by_file, get, source_file
 from actbench.activations.validation import validate_options
 from actbench.errors import BadInput, Problem
 
-SCALES = (0.1, 1.0, 5.0, 100.0)  # of the rows that the copy is compared on
+SCALES = (0.1, 1.0, 5.0, 100.0)  # magnitudes of the input rows on which the copy is compared
 BESIDE = "put the file beside the code, and read it with open(Path(__file__).with_name(...))"
 
-_rehearsed: set[tuple[type[Activation], str, str, int]] = set()  # a study asks for every run
+_rehearsed: set[tuple[type[Activation], str, str, int]] = set()  # cached, because a study checks every run
 
 
 def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
-    """Raises BadInput, naming the cause where it is known, unless the run's copy would equal the activation."""
+    """Raises BadInput if the run's source copy would differ from the activation. Names the cause if it is known."""
     name = by_file(name)
     file = source_file(name)
     kept = sources(name, options)
@@ -44,7 +44,7 @@ def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
     attempt = get(name), kept.digest, repr(sorted(options.items())), width
     for copy in kept.copies:
         if any(part.startswith(".") for part in copy.split("/")):
-            raise _refusal(name, f"it needs {copy.partition('/')[2]}, and a run keeps no hidden files", "rename it")
+            raise _refusal(name, f"it needs {copy.partition('/')[2]}, and hidden files are not copied", "rename it")
     if attempt in _rehearsed or not can_be_executed_again(name, options):
         return
     with silenced():
@@ -55,13 +55,13 @@ def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
     repeatable = [key for key in first if _equal(first[key], second.get(key))]
     for key in repeatable:
         if key not in of_copy or not are_close(first[key], of_copy[key]):
-            raise _refusal(name, f"a copy of its files differs from it in {key}", _likely_cause(kept))
+            raise _refusal(name, f"a copy of its files differs from the original in {key}", _likely_cause(kept))
     _rehearsed.add(attempt)
 
 
 def behave_alike(cls: type[Activation], option_sets: list[dict[str, Any]], width: int) -> bool:
-    """Whether the activation computes the same with each set of options."""
-    with silenced():  # the shift reveals what a coefficient of zero would hide
+    """Whether the activation computes the same results with each set of options."""
+    with silenced():  # the shift exposes terms that a zero coefficient would hide
         first, *others = (_behaviour(cls, options, width, shift=0.1) for options in option_sets)
     for other in others:
         if first.keys() != other.keys() or not all(_equal(first[key], other[key]) for key in first):
@@ -70,7 +70,7 @@ def behave_alike(cls: type[Activation], option_sets: list[dict[str, Any]], width
 
 
 def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], width: int) -> dict[str, Tensor]:
-    """Raises BadInput if the copy fails, or uses a file that is not a part of it."""
+    """Returns the `_behaviour` of the source copy. Raises BadInput if the copy fails or uses a file outside it."""
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary).resolve()
         for copy, source in kept.copies.items():
@@ -81,7 +81,7 @@ def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], wid
                 execution = execute(folder / kept.main)
                 cls = activation_in(execution.values, name.rpartition(":")[2], name)
                 behaviour = _behaviour(cls, options, width)
-        except (Exception, SystemExit) as error:  # a user's own code may raise anything
+        except (Exception, SystemExit) as error:  # user code may raise anything
             reason = re.sub(rf"{re.escape(str(folder))}/(activation-\w+/)?", "", error_text(error))
             reason = reason.replace(kept.main, name.rpartition(":")[0])
             raise _refusal(name, f"a copy of its files fails: {reason}", _likely_cause(kept)) from None
@@ -94,7 +94,7 @@ def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], wid
 
 
 def _behaviour(cls: type[Activation], options: Mapping[str, Any], width: int, shift: float = 0) -> dict[str, Tensor]:
-    """Returns the activation's initial state, its outputs and their gradients. The keys are words for a message."""
+    """Returns the activation's initial state, outputs and gradients. The keys are phrases for error messages."""
     with on_cpu():
         activation = construct(cls, validate_options(cls, options), width)
         results = {f"the initial value of {key}": value.clone() for key, value in activation.state_dict().items()}
@@ -121,7 +121,7 @@ def _equal(a: Tensor, b: Tensor | None) -> bool:
 
 
 def _variables(kept: Sources) -> list[str]:
-    """The environment variables that are set and that the code may read. A run does not record them."""
+    """Returns the environment variables that are set and that the code may read. A run does not record them."""
     code = b"\n".join(contents(source) for copy, source in kept.copies.items() if copy.endswith(".py"))
     if not re.search(rb"environ|getenv", code):
         return []
@@ -140,9 +140,9 @@ def _without_variables(names: list[str]) -> Iterator[None]:
 
 def _likely_cause(kept: Sources) -> str:
     if variables := _variables(kept):
-        return f"a run does not keep the environment: make {', '.join(variables)} an option"
+        return f"a run does not store environment variables: make {', '.join(variables)} an option"
     return f"{IMPORT_HINT}; if it needs data, {BESIDE}"
 
 
 def _refusal(name: str, reason: str, hint: str) -> BadInput:
-    return BadInput(Problem(f"a run cannot keep this activation: {reason}", key=name, hint=hint))
+    return BadInput(Problem(f"this activation cannot be saved with a run: {reason}", key=name, hint=hint))

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import Any
 
-DISPLAY_ONLY = {"formula", "source", "symbols"}  # class attributes that change nothing but how an activation is shown
+DISPLAY_ONLY = {"formula", "source", "symbols"}  # class attributes that only affect how an activation is displayed
 DEFINITIONS = (ast.ClassDef, ast.FunctionDef)
 IMMUTABLE = (ast.Constant, ast.Tuple, ast.UnaryOp, ast.BinOp, ast.unaryop, ast.operator, ast.Load)
 
@@ -19,14 +19,14 @@ def file_hash(code: bytes) -> str:
     return hashlib.sha256(repr(_serialised(statements)).encode()).hexdigest()
 
 
-@functools.lru_cache  # every slot of every run of a study asks
+@functools.lru_cache  # called for every layer of every run in a study
 def definition_hash(code: bytes, name: str) -> str:
     """A sha256 of the definition of `name` and everything in the file that it depends on.
 
     Ignores comments, docstrings, layout, DISPLAY_ONLY attributes, unused definitions and `if __name__ == "__main__":`.
-    The docstring of the file itself does count, and stored runs' names depend on that.
+    The file's own docstring is hashed, however, and the names of stored runs depend on that.
     Statements other than imports, definitions and assignments may have side effects, so they are always hashed.
-    An unused assignment or definition is hashed if executing it may change what is used, as `_ = init(W, 2)` does.
+    An unused assignment or definition is hashed if executing it may affect used code, as in `_ = init(W, 2)`.
     """
     statements = _parse(code)
     if statements is None:
@@ -52,7 +52,7 @@ def _parse(code: bytes) -> list[ast.stmt] | None:
 
 
 def _starting_names(name: str, statements: list[ast.stmt], nodes: list[ast.AST]) -> set[str]:
-    """Returns the names that define the activation. Where these are not certain, it returns all names of the file."""
+    """Returns the names that define the activation, or all names in the file if they cannot be determined."""
     all_names: set[str] = set()
     names = {name}  # a helper function may have the registered name too
     for statement in statements:
@@ -72,7 +72,7 @@ def _is_registered_as(cls: ast.ClassDef, name: str) -> bool:
 def _used_statements(statements: list[ast.stmt], starting_names: set[str]) -> list[ast.stmt]:
     """Returns the statements that the names depend on, in the file's order.
 
-    It adds the statements that bind a name in use, and then the names that these mention, until nothing is new.
+    Alternately adds the statements that bind a used name and the names in those statements, until neither set grows.
     """
     bound_names = [_bound_names(statement) for statement in statements]
     names = set(starting_names)
@@ -87,38 +87,38 @@ def _used_statements(statements: list[ast.stmt], starting_names: set[str]) -> li
 
 
 def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
-    """The indices of the unused statements whose execution may change what the used ones compute."""
+    """Returns the indices of the unused statements whose execution may change what the used statements compute."""
     used_statements = [statements[i] for i in used]
     variables = _variables(used_statements, statements)
     definitions = {node.name for node in used_statements if isinstance(node, DEFINITIONS)}
-    last_call = max((i for i in used if _keeps_a_result(statements[i])), default=-1)
+    last_call = max((i for i in used if _stores_call_result(statements[i])), default=-1)
     effective = set()
     for i, statement in enumerate(statements):
         if i in used:
             continue
         executed = _executed_parts(statement)
         reached = _reached(executed, statements)
-        # It may draw from the random generator before a used statement does.
+        # An earlier call may advance the random number generator, and so change the result of a used statement.
         may_move_generator = i < last_call and bool(_targets(statement)) and _calls(executed)
         is_called_for_effect = _bound_names(statement) == {"_"} and _calls(executed)
         may_change_variable = bool(_all_names(reached) & variables)
-        may_change_definition = bool(_handed_on(reached) & definitions)
+        may_change_definition = bool(_used_as_values(reached) & definitions)
         if may_move_generator or is_called_for_effect or may_change_variable or may_change_definition:
             effective.add(i)
     return effective
 
 
-def _keeps_a_result(statement: ast.stmt) -> bool:
-    """Whether executing it stores what a call returns, perhaps random: as a variable, class attribute or default."""
+def _stores_call_result(statement: ast.stmt) -> bool:
+    """Whether the statement stores a call's result, possibly random, in a variable, class attribute or default."""
     if isinstance(statement, ast.ClassDef):
-        return any(map(_keeps_a_result, statement.body))
+        return any(map(_stores_call_result, statement.body))
     if isinstance(statement, ast.FunctionDef):
         return _calls([*statement.args.defaults, *filter(None, statement.args.kw_defaults)])
     return bool(_targets(statement)) and _calls(_executed_parts(statement))
 
 
 def _variables(used: list[ast.stmt], statements: list[ast.stmt]) -> set[str]:
-    """The names in the used statements whose values can change: mutable ones, and those that are bound again."""
+    """Returns the names in the used statements whose values can change, because they are mutable or reassigned."""
     variables = set()
     for statement in statements:
         is_constant = isinstance(statement, ast.Assign | ast.AnnAssign) and _is_immutable(statement.value)
@@ -155,7 +155,7 @@ def _executed_parts(statement: ast.stmt) -> list[ast.AST]:
 
 
 def _reached(parts: list[ast.AST], statements: list[ast.stmt]) -> list[ast.AST]:
-    """The parts, and all the statements that bind a name which they mention, directly or not."""
+    """Returns `parts` plus all the statements that they depend on by name, directly or transitively."""
     reached = list(parts)
     while True:
         names = _all_names(reached)
@@ -165,8 +165,8 @@ def _reached(parts: list[ast.AST], statements: list[ast.stmt]) -> list[ast.AST]:
         reached += new
 
 
-def _handed_on(parts: list[ast.AST]) -> set[str]:
-    """The names that are used in another way than by calling them or deriving from them."""
+def _used_as_values(parts: list[ast.AST]) -> set[str]:
+    """Returns the names that are used as values, that is, other than by being called or subclassed."""
     nodes = _walk(parts)
     called = set()
     for node in nodes:
@@ -207,7 +207,7 @@ def _is_indirect(nodes: list[ast.AST]) -> bool:
 
 
 def _sets(statement: ast.stmt, attributes: set[str], target_type: type[ast.expr]) -> bool:
-    """Whether it assigns only to these attributes. Targets are Names in a class body and Attributes outside it."""
+    """Whether the statement assigns only to these attributes. `target_type` is Name in a class, else Attribute."""
     targets = _targets(statement)
     for target in targets:
         last_name = ast.unparse(target).rpartition(".")[2]

@@ -1,7 +1,7 @@
-"""The sources of a user's activation: the files that a run keeps of it, and the hash that names the run.
+"""Finds the source files of a custom activation that are copied into a run, and computes the hash for the run's name.
 
-A file that needs no other is kept as activation-HASH.py. One that imports modules of its project or reads data files is
-kept with them in a folder, activation-HASH/. Which files these are is found by running it.
+A self-contained file is stored as activation-HASH.py. A file that imports project modules or reads data files is stored
+with them in the folder activation-HASH/. These dependencies are found by executing the file.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ from actbench.legacy.module_paths import RECORDED_AS
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
-TAG = "+"  # follows the hash of the kept code in a `code_hash`, before each further thing that the result depends on
+TAG = "+"  # in a `code_hash`, separates the source hash from tags for anything else that affects the results
 FP32 = "fp32"
 CORRECTED, RESIZED = "corrected", "resized"  # see legacy/corrected.py
 
 
 @dataclass(frozen=True)
 class Sources:
-    """What a run keeps of an activation. The paths of the copies are relative to the run's folder."""
+    """The source files of an activation that a run stores. The copies' paths are relative to the run's folder."""
 
     digest: str
     main: str  # the copy of the file that defines the activation
@@ -47,24 +47,24 @@ class Sources:
 
 @dataclass
 class _Trace:
-    """What an activation did when it was loaded, constructed and called."""
+    """The files that an activation used and the settings that it changed while being loaded, built and called."""
 
-    files: dict[str, Path] = field(default_factory=dict)  # by their path in a run's copy, if there are several
+    files: dict[str, Path] = field(default_factory=dict)  # keyed by path in the source copy; empty for a single file
     tags: list[str] = field(default_factory=list)
     stamps: Stamps = field(default_factory=dict)
-    digest: str = ""  # of all the files, if there are several
-    is_repeatable: bool = True  # whether one process can execute the file again
+    digest: str = ""  # hash of all the files; empty for a single file
+    is_repeatable: bool = True  # whether the file can be executed twice in one process
 
 
 _traces: dict[tuple[type[Activation], str, str], _Trace] = {}
 
 
 def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | None = None) -> str | None:
-    """A hash of a user's or a plug-in's activation code; None if it is built in or has no source file.
+    """Returns a hash of a custom or plug-in activation's code; None if it is built in or has no source file.
 
-    It stays the same when comments or unused definitions in the file change. It covers the modules of its project
-    and the data files that the activation reads with these options. With `whole_file` a single file's is its sha256,
-    which earlier versions used in a run's identity. Raises BadInput as `get` does.
+    The hash ignores comments and unused definitions. It covers the project modules and data files that the activation
+    uses with these options. With `whole_file`, a self-contained file is hashed byte for byte (sha256), which is how
+    earlier versions identified runs. Raises BadInput if the activation cannot be loaded.
     """
     if is_built_in(name):
         return None
@@ -79,7 +79,7 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
         if code is None:
             return None
         digest = hashlib.sha256(code).hexdigest() if whole_file else definition_hash(code, cls.__name__)
-    elif file is None:  # by import path: the run keeps only the line that imports it
+    elif file is None:  # given by import path, so the run stores only the import statement
         digest = kept.digest
         if code := _installed_code(cls):
             tags.append(definition_hash(code, cls.__name__))
@@ -93,30 +93,33 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
 def is_updated(name: str, recorded: str) -> bool:
     """Whether a plug-in, or the installed code that a run's copy imports, has changed since this `code_hash`."""
     hashes = {part for part in recorded.split(TAG) if part not in ("", FP32, CORRECTED, RESIZED)}
-    if source_file(name):  # the first is that of the run's own copy
+    if source_file(name):  # the first hash is that of the run's own source copy
         hashes.discard(recorded.partition(TAG)[0])
     if not hashes:
         return False
-    of_whole_file = hashlib.sha256(_installed_code(get(name)) or b"").hexdigest()  # as earlier versions recorded it
+    of_whole_file = hashlib.sha256(_installed_code(get(name)) or b"").hexdigest()  # the hash used by earlier versions
     return hashes.isdisjoint({installed_hash(name), of_whole_file})
 
 
 def installed_hash(name: str) -> str:
-    """The hash of an installed activation's definition, as it is now."""
+    """Returns the hash of an installed activation's current definition."""
     cls = get(name)
     return definition_hash(_installed_code(cls) or b"", cls.__name__)
 
 
 def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
-    """What a run keeps of the activation; None for one that is known by its name. Raises BadInput as `get` does."""
+    """Returns the source files that a run stores for the activation; None for a built-in or plug-in activation.
+
+    Raises BadInput if the activation cannot be loaded.
+    """
     name = by_file(name)
     file = source_file(name)
     if file is None:
         if not is_import_path(name):
             return None
-        # As a file, the import is subject to the same trust as any other code of a run.
+        # Stored as a file, so that the import needs `runs trust` like any other code in an imported run.
         module, attribute = split_import_path(name) or ("", "")
-        module = RECORDED_AS.get(module, module)  # both paths of a module that has moved give one run
+        module = RECORDED_AS.get(module, module)  # a moved module's old and new paths give the same run name
         return _single_file(f"from {module} import {attribute}\n".encode(), attribute)
     trace = _trace(name, options)
     if not trace.files:
@@ -128,12 +131,12 @@ def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
 
 
 def can_be_executed_again(name: str, options: Mapping[str, Any]) -> bool:
-    """Whether this process can execute the activation's file once more, and so a copy of it."""
+    """Whether this process can execute the activation's file a second time, which testing a copy of it requires."""
     return _trace(name, options).is_repeatable
 
 
 def contents(source: Path | bytes) -> bytes:
-    """The bytes of one of the `copies`."""
+    """Returns the bytes of a value of `Sources.copies`."""
     return source if isinstance(source, bytes) else source.read_bytes()
 
 
@@ -151,7 +154,7 @@ def _installed_code(cls: type[Activation]) -> bytes | None:
 
 
 def _trace(name: str, options: Mapping[str, Any]) -> _Trace:
-    """Returns the activation's trace, which is made anew after an edit of a file that it has opened."""
+    """Returns the activation's trace. Cached until a file that the activation opened is edited."""
     key = (get(name), name, repr(sorted(options.items())))
     if key not in _traces or stamps(_traces[key].stamps) != _traces[key].stamps:
         with silenced():
@@ -160,14 +163,14 @@ def _trace(name: str, options: Mapping[str, Any]) -> _Trace:
 
 
 def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
-    """Runs the activation from the start: the code that is loaded already may have cached what it has read."""
+    """Traces a fresh execution of the file, because code that is already loaded may have cached its file reads."""
     file = source_file(name)
     if file is None:
         return _Trace(tags=_tags(_try_out(get(name), options)))
     with watching_reads() as read:
         try:
             execution = execute(file)
-        except (Exception, SystemExit):  # it registers something that can be registered only once
+        except (Exception, SystemExit):  # e.g. the file registers something that can be registered only once
             execution = loaded(file)
         cls = activation_in(execution.values, name.rpartition(":")[2], str(file))
         changed = _try_out(cls, options)
@@ -182,7 +185,7 @@ def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
 
 
 def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
-    """Constructs and calls the activation. Returns the settings that it changes, with DTYPE if it has to be widened."""
+    """Builds and calls the activation. Returns the torch settings that it changes, plus DTYPE if it was upcast."""
     changed: set[str] = set()
     with on_cpu(), contextlib.suppress(Exception):  # `option_problems` reports the error
         checked = validate_options(cls, options)
@@ -198,23 +201,24 @@ def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
 
 
 def _tags(changed: set[str]) -> list[str]:
-    """Keeps the runs apart from stored ones that were trained in the dtype or the precision that the code asks for."""
+    """Returns the hash tags that distinguish fp32 runs from stored runs trained in the code's dtype or precision."""
     return [FP32] if changed & {DTYPE, MATMUL_PRECISION} else []
 
 
 def _places(execution: Execution, files: set[Path]) -> dict[str, Path]:
-    """The files by their path in a run's copy: from the lowest folder that holds them and the roots of their imports.
+    """Returns the files keyed by their path in a run's source copy.
 
-    What was imported from another place on Python's path goes to the top of the copy, where the copy's imports look.
+    Paths are relative to the deepest folder that contains the files and their import roots. Modules imported from
+    elsewhere on `sys.path` go to the top level of the copy, where the copy's imports will find them.
     """
-    roots = {}  # of the files from another place; the innermost root wins
+    roots = {}  # for files from elsewhere on `sys.path`; the innermost root wins
     for root in sorted(execution.other_roots):
         for file in files:
             if file.is_relative_to(root):
                 roots[file] = root
     folders = list(execution.import_roots)
     for file in files - roots.keys():
-        is_package = file.name == "__init__.py"  # whose folder's name must be kept
+        is_package = file.name == "__init__.py"  # the path must then include the package's folder name
         folders.append(file.parent.parent if is_package else file.parent)
     if copy := copy_folder(execution.path):
         folders.append(copy)

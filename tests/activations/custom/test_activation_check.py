@@ -70,14 +70,14 @@ VERDICTS = [
     (computes(lambda self, x: x + self.training * torch.rand_like(x)), "repeatable", "fail it draws random"),
     (computes(lambda self, x: x + 0 * self.calls.add_(1)), "repeatable", "fail it changes the buffer calls"),
     (UnsavedState, "state", "fail a copy loaded from the state dict differs"),
-    (computes(lambda self, x: x.log()), "curve", "fail curve() turns (81,) into (81,), 40 of it finite"),
+    (computes(lambda self, x: x.log()), "curve", "fail curve() turns (81,) into (81,), with 40 finite values"),
     (computes(lambda self, x: x + (x * x).detach()), "gradient", "fail the gradient of x does not match finite"),
     (computes(lambda self, x: x + (x * x).detach(), surrogate_gradient=True), "gradient", "note the gradient of x"),
     (computes(lambda self, x: x + self.a.detach() * x), "gradient", "fail a gets no gradient"),
     (computes(lambda self, x: (x.float() + (x.float() ** 2).detach()).to(x)), "gradient", "fail the gradient of x"),
     (computes(lambda self, x: x.float().tanh().to(x)), "gradient", "pass matches finite differences"),
-    (computes(lambda self, x: x, forward=lambda self, x: 1.1 * x), "backward", "fail the gradient of x is"),
-    (computes(lambda self, x: Halved.apply(x, self.a)), "backward", "fail the gradient of x is 1.8e-01 from"),
+    (computes(lambda self, x: x, forward=lambda self, x: 1.1 * x), "backward", "fail the gradient of x differs by"),
+    (computes(lambda self, x: Halved.apply(x, self.a)), "backward", "fail the gradient of x differs by 1.8e-01 from"),
     (computes(lambda self, x: ((0.1 * x + 0.3) * x - 0.7) * x + 1.1, native_low_precision=True), "bf16", "fail "),
     (computes(lambda self, x: x**4 / (1 + x**4), native_low_precision=True), "fp16", "fail "),
     (computes(lambda self, x: (2 * x).exp()), "range", "fail f(50) = inf"),
@@ -86,7 +86,11 @@ VERDICTS = [
     (computes(lambda self, x: torch.where(x > 0, x, 0.0)), "nan", "fail maps nan to 0"),
     (computes(lambda self, x: x + 0 * x.max()), "nan", "fail a nan spreads to other outputs"),
     (computes(lambda self, x: x.relu() if x.sum().item() > 0 else x), "compile", "note has graph breaks"),
-    (computes(lambda self, x: x * 1.001 if torch.compiler.is_compiling() else x), "compile", "fail the output is"),
+    (
+        computes(lambda self, x: x * 1.001 if torch.compiler.is_compiling() else x),
+        "compile",
+        "fail the output differs by",
+    ),
 ]
 
 

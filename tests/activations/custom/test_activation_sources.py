@@ -182,11 +182,11 @@ def test_kept_files_are_verified_archived_and_not_run_without_trust(project, tin
     ("code", "cause"),
     [
         (READS % '"FOLDER/two.json"', "it reads two.json by a path that does not move with the code"),
-        (f"{HEAD}K = 2 if os.path.exists('two.json') else 7{USES_K}", "differs from it in its output"),
+        (f"{HEAD}K = 2 if os.path.exists('two.json') else 7{USES_K}", "differs from the original in its output"),
         (f"{HEAD}K = os.path.getsize('two.json'){USES_K}", "a copy of its files fails: act.py:5: FileNotFoundError"),
         (f"{HEAD}K = float(os.environ.get('SLOPE_OF_F', 7)){USES_K}", "make SLOPE_OF_F an option"),
         (f"{HEAD}K = float(os.environ.get('K', 7)){USES_K}", "make K an option"),
-        (READS % 'Path(__file__).with_name(".two.json")', "it needs .two.json, and a run keeps no hidden files"),
+        (READS % 'Path(__file__).with_name(".two.json")', "it needs .two.json, and hidden files are not copied"),
     ],
     ids=["absolute path", "fallback", "unseen file", "environment", "one letter", "hidden file"],
 )
@@ -213,11 +213,11 @@ def test_a_run_of_a_refused_activation_is_found_only_if_it_is_older_than_the_che
         train(*arguments, runs="newer")
         unchecked.setattr("actbench.store.writer.__version__", "0.1.0")
         stored = train(*arguments)
-    assert "a run cannot keep this activation" in refusal(plan_run, *arguments, runs="newer")
+    assert "this activation cannot be saved with a run" in refusal(plan_run, *arguments, runs="newer")
     said = []
     assert plan_run(*arguments, say=said.append).folder == stored.folder
     assert any("is used as it was trained" in line for line in said)
-    assert "a run cannot keep this activation" in refusal(plan_run, *arguments, "budget.steps=2")
+    assert "this activation cannot be saved with a run" in refusal(plan_run, *arguments, "budget.steps=2")
 
 
 @pytest.mark.parametrize(
@@ -235,7 +235,7 @@ def test_a_tensor_that_is_made_at_a_call_is_refused(call, project):
     name = project(
         {"act.py": f"{HEAD}class f(nn.Module):\n{constructor}  def forward(self, x):\n    {call}\n    return x"}
     )
-    assert "too late to be trained or loaded: make it in __init__" in refusal(create, name, width=4)
+    assert "too late to be trained or loaded: create it in __init__" in refusal(create, name, width=4)
 
 
 USES_W = "import torch\nW = torch.ones(1)\ndef f(x): return W * x\n"

@@ -1,13 +1,13 @@
-"""A user's whole feed-forward block. D is the model's width, and F the inner width that the block is offered.
+"""Support for a custom feed-forward block. D is the model's width, and F the inner (hidden) width offered to the block.
 
-It is loaded, checked and kept as an activation of width D, with the option `replaces_block`.
+A block is loaded, checked and stored like an activation of width D, with the option `replaces_block`.
 
-    arguments.py   what its constructor receives
-    sizing.py      observes which other arguments set its inner width, and gives them values
-    blueprint.py   one call of the constructor, which the other files repeat and vary
-    matrices.py    observes which parameters are the matrices of the built-in block
-    behaviour.py   observes dropout, other randomness, a residual path, biases and frozen parameters
-    hints.py       finds, by trying, the option that a message tells the user to type
+    arguments.py   chooses the constructor's arguments by their names
+    sizing.py      detects which other arguments set the inner width, and chooses their values
+    blueprint.py   BlockFactory: a constructor call that the other modules repeat and vary
+    matrices.py    detects which parameters are the gate, up and down projections
+    behaviour.py   detects dropout, other randomness, a residual connection, biases and frozen parameters
+    hints.py       searches for the option that an error message should suggest
 
-nn/custom_block.py puts it into a model.
+nn/custom_block.py inserts the block into a model.
 """

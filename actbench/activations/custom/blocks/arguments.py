@@ -1,7 +1,7 @@
-"""What the constructor of a block receives: the recipe's options, and the model's sizes under their usual names.
+"""Chooses a block's constructor arguments: the recipe's options, and the model's sizes under their usual names.
 
-This file goes by names, and sizing.py observes the arguments that it leaves. In an option, the values "d_model" and
-"d_ff" stand for these sizes.
+This module matches arguments by name, and sizing.py probes the remaining ones. In an option, the strings "d_model" and
+"d_ff" stand for the model's width and the inner width.
 """
 
 import dataclasses
@@ -22,18 +22,18 @@ INNER_WIDTHS = {D_FF, "d_hidden", "d_mlp", "ffn_dim", "hidden", "hidden_dim", "h
 
 
 class MissingField(AttributeError):
-    """A block has asked its config for the field `name`, which it lacks."""
+    """Raised when a block reads a field that its config does not have. `name` is the field."""
 
 
 class Config:
-    """Stands in for a block's config, which may be read by attribute or by key."""
+    """A substitute for a block's config object. Supports access by attribute or key, and records what is read."""
 
     def __init__(self, offered: Mapping[str, Any]):
         self._offered = offered
         self._lacking: dict[str, None] = {}
 
     def __getattr__(self, name: str) -> Any:
-        if name not in vars(self).get("_offered", ()):  # a copy is asked before it has its attributes
+        if name not in vars(self).get("_offered", ()):  # `copy` calls this before `_offered` is set
             vars(self).get("_lacking", {})[name] = None
             raise MissingField(f"the config has no field {name}", name=name)
         setattr(self, name, self._offered[name])
@@ -53,7 +53,7 @@ class Config:
         return {name: self._offered[name] for name in vars(self) if name in self._offered}
 
     def fields_asked_for(self) -> dict[str, Any]:
-        """The `fields_read`, and None for each that the block has asked for in vain."""
+        """Returns `fields_read()`, plus None for each missing field that the block tried to read."""
         return self.fields_read() | self._lacking
 
     def __repr__(self) -> str:
@@ -71,7 +71,7 @@ def block_parameters(cls: type) -> list[inspect.Parameter]:
 
 
 def block_arguments(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, Any]:
-    """The constructor's arguments: the options, and what the model provides for those that they leave out."""
+    """Returns the constructor's arguments: the options, plus the model's values for arguments that they omit."""
     inner_width = model.inner_width or 4 * width
     offered: dict[str, Any] = dict.fromkeys(WIDTHS, width) | dict.fromkeys(INNER_WIDTHS, inner_width)
     offered |= dict.fromkeys(("n_layer", "n_layers", "num_hidden_layers"), model.n_layers)
@@ -91,18 +91,21 @@ def block_arguments(cls: type, options: Mapping[str, Any], width: int, model: Bl
 
 
 def missing_arguments(cls: type, arguments: Mapping[str, Any]) -> list[str]:
-    """The required arguments that are not among these."""
+    """Returns the names of the required constructor arguments that are not in `arguments`."""
     return [each.name for each in block_parameters(cls) if each.default is each.empty and each.name not in arguments]
 
 
 def missing_fields(cls: type, options: Mapping[str, Any], error: MissingField) -> list[str]:
-    """The settings that the error may be about, such as "config.ratio"."""
+    """Returns the settings that the error may refer to, such as "config.ratio"."""
     configs = [parameter.name for parameter in block_parameters(cls) if is_config(parameter)]
     return [f"{name}.{error.name}" for name in configs if error.name not in options.get(name, {})]
 
 
 def open_fields(cls: type) -> list[str]:
-    """The fields of its config whose default is None, 0 or -1. Its own code, which is not run, may fill them."""
+    """Returns the config fields whose default is a placeholder: None, 0 or a negative integer.
+
+    The config class may compute these fields itself, but `Config` replaces that class, so its code is never run.
+    """
     settings = []
     for parameter in filter(is_config, block_parameters(cls)):
         defaults = fields_of(_annotation(cls, parameter))
@@ -115,13 +118,13 @@ def _is_open(default: Any) -> bool:
 
 
 def has_setting(options: Mapping[str, Any], setting: str) -> bool:
-    """Whether the options give this argument or field."""
+    """Whether the options set this argument or config field."""
     name, _, key = setting.partition(".")
     return key in options.get(name, {}) if key else name in options
 
 
 def with_setting(options: Mapping[str, Any], setting: str, value: Any) -> dict[str, Any]:
-    """The options with this value for an argument, or for a field such as "config.ratio"."""
+    """Returns a copy of the options that sets an argument, or a config field such as "config.ratio", to `value`."""
     name, _, key = setting.partition(".")
     if key:
         value = {**options.get(name, {}), key: value}
@@ -138,7 +141,7 @@ def without_settings(options: Mapping[str, Any], settings: Collection[str]) -> d
 
 
 def _meaning(parameter: inspect.Parameter, parameters: list[inspect.Parameter]) -> str:
-    """Returns the name of what the argument asks for; "" if it keeps its default."""
+    """Returns the name of the model value to pass for this argument; "" if the argument keeps its default."""
     name = parameter.name
     is_required = parameter.default is parameter.empty
     if parameter is parameters[0]:
@@ -148,8 +151,8 @@ def _meaning(parameter: inspect.Parameter, parameters: list[inspect.Parameter]) 
     others = [other for other in parameters[1:] if other is not parameter]
     has_other_inner_width = any(other.name in INNER_WIDTHS for other in others)
     if name == "hidden_size" and not has_other_inner_width:
-        name = D_FF  # it is D in transformers, but not in MLP(input_size, hidden_size)
-    # Beside another source of F, a default such as hidden=16 is the width of some smaller part.
+        name = D_FF  # hidden_size is D in transformers, but F in MLP(input_size, hidden_size)
+    # If another argument provides F, a default such as hidden=16 is the width of some smaller component.
     is_only_source = not has_other_inner_width and not any(map(is_config, parameters))
     is_number = type(parameter.default) is int
     is_open_width = name in INNER_WIDTHS and (parameter.default is None or (is_number and is_only_source))
@@ -169,7 +172,7 @@ def with_sizes(value: Any, width: int, inner_width: int) -> Any:
 
 
 def fields_of(config: Any) -> dict[str, Any]:
-    """The values of a config, which is a mapping or an object, or the defaults of its class."""
+    """Returns the fields of a config mapping or object, or the defaults of a config class."""
     if isinstance(config, Mapping):
         return dict(config)
     fields = {name: value for name, value in getattr(config, "__dict__", {}).items() if not name.startswith("_")}
@@ -186,7 +189,7 @@ def fields_of(config: Any) -> dict[str, Any]:
 
 
 def _annotation(cls: Any, parameter: inspect.Parameter) -> Any:
-    """The argument's type, also where it is written as text."""
+    """Returns the argument's type annotation, resolving a string annotation if possible."""
     with suppress(NameError, KeyError, TypeError):
         return get_type_hints(cls.__init__)[parameter.name]
     return parameter.annotation

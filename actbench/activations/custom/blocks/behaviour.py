@@ -1,4 +1,4 @@
-"""Observes how a block differs from the built-in one: dropout, the residual path, biases and frozen weights."""
+"""Detects how a block differs from the built-in block: dropout, a residual connection, biases and frozen weights."""
 
 import functools
 from collections.abc import Callable, Collection, Sequence
@@ -14,17 +14,17 @@ from actbench.activations.custom.blocks.blueprint import BlockFactory, observing
 from actbench.activations.custom.faults import are_close, matrix_parameters, perturbed
 
 DROPOUT_MODULES = (nn.Dropout, nn.Dropout1d, nn.Dropout2d, nn.AlphaDropout)
-DROPOUT_FUNCTIONS = (F.dropout, F.dropout1d, F.dropout2d, F.alpha_dropout)  # which those modules call
+DROPOUT_FUNCTIONS = (F.dropout, F.dropout1d, F.dropout2d, F.alpha_dropout)  # called by those modules
 TOKENS = 64
-CALLS = 256  # a block that is skipped at random draws only one number a call, and its rate may be 0.02
+CALLS = 256  # stochastic depth samples only one number per call, and its drop probability may be as low as 0.02
 
 
 class WithoutDropout(TorchFunctionMode):
-    """Skips the body's calls of dropout at these rates."""
+    """A context in which dropout calls with these probabilities do nothing."""
 
-    def __init__(self, rates: Collection[float]):
+    def __init__(self, probabilities: Collection[float]):
         super().__init__()
-        self.rates = rates
+        self.probabilities = probabilities
 
     def __torch_function__(
         self, function: Callable[..., Any], types: Any, args: Sequence[Any] = (), kwargs: Any = None
@@ -36,90 +36,90 @@ class WithoutDropout(TorchFunctionMode):
                 return given["input"]
         return function(*args, **kwargs)
 
-    def skips(self, rate: float) -> bool:
-        return rate in self.rates
+    def skips(self, probability: float) -> bool:
+        return probability in self.probabilities
 
 
-def is_frozen(blueprint: BlockFactory) -> bool:
-    """Whether it has parameters and none of them can learn, as in code that is meant for inference."""
+def is_frozen(factory: BlockFactory) -> bool:
+    """Whether the block has parameters and none is trainable, as in inference-only code."""
     with observing():
-        learns = [parameter.requires_grad for parameter in blueprint.build().parameters()]
-    return bool(learns) and not any(learns)
+        is_trainable = [parameter.requires_grad for parameter in factory.build().parameters()]
+    return bool(is_trainable) and not any(is_trainable)
 
 
-def biased_layers(blueprint: BlockFactory) -> set[str]:
-    """The names of the layers with a matrix and a bias. They need not be an nn.Linear: GPT-2's are not."""
-    block = blueprint.build()
+def biased_layers(factory: BlockFactory) -> set[str]:
+    """Returns the names of the layers with a weight matrix and a bias: nn.Linear, or others like GPT-2's Conv1D."""
+    block = factory.build()
     layers = {name.rpartition(".")[0] for name in matrix_parameters(block)}
     return {name for name in layers if isinstance(getattr(block.get_submodule(name), "bias", None), nn.Parameter)}
 
 
 def dropout_rates(block: Any) -> set[float]:
-    """The rates at which the block drops in training."""
-    rates = set()
+    """Returns the non-zero dropout probabilities that the block uses in training mode."""
+    probabilities = set()
 
     class Recorder(WithoutDropout):
-        def skips(self, rate: float) -> bool:
-            rates.add(rate)
+        def skips(self, probability: float) -> bool:
+            probabilities.add(probability)
             return True
 
     with Recorder(()):
         block.train().compute(torch.randn(TOKENS, block.block_width))
-    return rates - {0}
+    return probabilities - {0}
 
 
-@functools.lru_cache  # every layer asks
-def unwanted_dropout(blueprint: BlockFactory) -> tuple[float, ...]:
-    """The rates of the dropout that the user has not asked for: they stay when the options are changed."""
+@functools.lru_cache  # called for every layer
+def unwanted_dropout(factory: BlockFactory) -> tuple[float, ...]:
+    """Returns the dropout probabilities that the user did not ask for: those that do not depend on any option."""
     with observing():
-        rates = dropout_rates(blueprint.build())
-        if not rates:
+        probabilities = dropout_rates(factory.build())
+        if not probabilities:
             return ()
-        for setting, value in blueprint.settings().items():
-            is_option = blueprint.changed(setting, value) == blueprint
+        for setting, value in factory.settings().items():
+            is_option = factory.changed(setting, value) == factory
             if is_option and isinstance(value, float | bool):
                 other_value = False if value is True else value * 0.99
-                with suppress(Exception):  # it takes no such value, so this is no rate
-                    rates &= dropout_rates(blueprint.changed(setting, other_value).build())
-    return tuple(sorted(rates))
+                with suppress(Exception):  # the value is rejected, so this option is not a dropout probability
+                    probabilities &= dropout_rates(factory.changed(setting, other_value).build())
+    return tuple(sorted(probabilities))
 
 
-def switch_off_modules(block: nn.Module, rates: Collection[float]) -> None:
-    """Sets the block's dropout modules of these rates to 0. Unlike `WithoutDropout`, that costs no time in training."""
+def switch_off_modules(block: nn.Module, probabilities: Collection[float]) -> None:
+    """Sets p to 0 in the dropout modules with these probabilities. Unlike `WithoutDropout`, this has no overhead."""
     for module in block.modules():
-        if isinstance(module, DROPOUT_MODULES) and module.p in rates:
+        if isinstance(module, DROPOUT_MODULES) and module.p in probabilities:
             module.p = 0.0
 
 
 @functools.lru_cache
-def unwanted_dropout_calls(blueprint: BlockFactory) -> tuple[float, ...]:
-    """Those of the unwanted rates that are written into a call of F.dropout, and so need `WithoutDropout`."""
-    rates = unwanted_dropout(blueprint)
-    if not rates:
+def unwanted_dropout_calls(factory: BlockFactory) -> tuple[float, ...]:
+    """Returns the unwanted dropout probabilities that are passed to F.dropout directly, and need `WithoutDropout`."""
+    probabilities = unwanted_dropout(factory)
+    if not probabilities:
         return ()
     with observing():
-        block = blueprint.build()
-        switch_off_modules(block, rates)
-        return tuple(dropout_rates(block).intersection(rates))
+        block = factory.build()
+        switch_off_modules(block, probabilities)
+        return tuple(dropout_rates(block).intersection(probabilities))
 
 
-def is_noisy(blueprint: BlockFactory) -> bool:
-    """Whether its output in training is random, apart from torch's dropout."""
+def is_noisy(factory: BlockFactory) -> bool:
+    """Whether the block's output is random in training mode for a reason other than torch's dropout."""
     with observing():
-        block = perturbed(blueprint.build())
-        x = blueprint.tokens(8)
+        block = perturbed(factory.build())
+        x = factory.tokens(8)
         with WithoutDropout(dropout_rates(block)):
             first = block.compute(x)
             return not all(are_close(first, block.compute(x)) for _ in range(CALLS))
 
 
-def adds_input(blueprint: BlockFactory) -> bool:
-    """Whether the whole input still reaches the output when the block's matrices are nearly zero."""
+def adds_input(factory: BlockFactory) -> bool:
+    """Whether the block has a residual connection: its input reaches the output even with near-zero weights."""
     with observing():
-        block = blueprint.build().eval()
-        for table in matrix_parameters(block).values():
-            table.copy_(1e-4 * torch.randn(table.shape))  # not zero, by which a norm would divide
-        x = blueprint.tokens(TOKENS)
+        block = factory.build().eval()
+        for matrix in matrix_parameters(block).values():
+            matrix.copy_(1e-4 * torch.randn(matrix.shape))  # not exactly zero, since a norm might divide by it
+        x = factory.tokens(TOKENS)
         y = block.compute(x)
         slope = (x * (y - y.mean(0))).sum() / x.square().sum()
-    return bool(slope > 0.6)  # a gate such as x sigmoid(W x) lets half of it through
+    return bool(slope > 0.6)  # a gate such as x sigmoid(W x) has a slope of 0.5

@@ -1,4 +1,4 @@
-"""One call of a block's constructor, which can be repeated with another seed or with one setting changed."""
+"""BlockFactory: a block's constructor call, which can be repeated with another seed or with one setting changed."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -18,7 +18,7 @@ from actbench.activations.custom.isolation import isolated, silenced
 
 @dataclass(frozen=True)
 class BlockFactory:
-    """A block's class and options, the model's width D, and what else it may know of the model."""
+    """Builds a custom block from its class, its options, the model's width D and the model's other properties."""
 
     cls: type[Activation]
     options: Mapping[str, Any] = field(hash=False)
@@ -26,18 +26,18 @@ class BlockFactory:
     model: BlockContext = field(default_factory=BlockContext)
 
     def build(self, seed: int = 0) -> Any:
-        """A new block on the CPU. Its `module` is the user's, and its `options` are what that has received."""
+        """Returns a new block on the CPU. `.module` is the user's module, and `.options` its constructor arguments."""
         with on_cpu():
             return construct_custom(self.cls, self.options, self.width, self.model._replace(seed=seed))
 
     def tokens(self, count: int) -> Tensor:
-        """Standard normal inputs (count, D), always the same."""
+        """Returns fixed standard normal inputs of shape (count, D)."""
         return torch.randn(count, self.width, generator=torch.Generator().manual_seed(1))
 
     def settings(self) -> dict[str, Any]:
-        """The value of every argument, and of every field that the block reads, as in "config.n_embd"."""
+        """Returns the value of every argument, and of every config field that the block reads ("config.n_embd")."""
         block = self.build()
-        with suppress(Exception):  # it may read a field only when it is called
+        with suppress(Exception):  # some fields may be read only in the forward pass
             block.compute(self.tokens(2))
         defaults = {parameter.name: parameter.default for parameter in block_parameters(self.cls)}
         settings: dict[str, Any] = {}
@@ -49,12 +49,12 @@ class BlockFactory:
         return settings
 
     def changed(self, setting: str, value: Any) -> Self:
-        """The same call with an option that gives one of its `settings` this value."""
+        """Returns a copy of this factory with an option that sets one of its `settings` to `value`."""
         return replace(self, options=with_setting(self.options, setting, value))
 
 
 @contextmanager
 def observing() -> Iterator[None]:
-    """Lets the body run a block seeded, uncompiled and on the CPU, without a trace in the process."""
+    """A context for probing a block: seeded, silent, in eager mode, on the CPU and without side effects."""
     with silenced(), on_cpu(), isolated(), torch.no_grad(), torch.compiler.set_stance("force_eager"):
         yield

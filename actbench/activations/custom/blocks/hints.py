@@ -1,4 +1,4 @@
-"""Finds the option that a message about a block tells the user to type. Each is tried before it is suggested."""
+"""Finds the option that an error or warning about a block should suggest. Each candidate is tested first."""
 
 import inspect
 import itertools
@@ -30,21 +30,21 @@ from actbench.activations.custom.faults import matrix_parameters, perturbed
 from actbench.activations.validation import validate_options
 
 SIZES = (D_MODEL, [D_MODEL, D_FF, D_MODEL])  # a KAN takes a list of widths
-EXAMPLES = (0.0, 2, "gelu", *SIZES, None, False)  # for a rate, a count, a function, sizes, and the rest
+EXAMPLES = (0.0, 2, "gelu", *SIZES, None, False)  # for a probability, a count, a function, sizes, anything else
 MAX_ATTEMPTS = 400
 
 
 def to_type(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
-    """Names the options that have changed, in a form that both `try` and YAML read."""
+    """Returns a hint that lists the changed options, in a syntax that is valid both for `try` and in YAML."""
     changes = [f"{name}={value!r}" for name, value in after.items() if name not in before or before[name] != value]
     return "in the recipe, or in try's NAME(...), give " + ", ".join(changes).replace("'", '"')
 
 
 def working_options(cls: type[Activation], options: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """The options, completed so that the block runs; None if none are found. Values other than sizes are examples."""
-    blueprint = BlockFactory(cls, options, WIDTH, BlockContext(INNER_WIDTH))
+    """Completes the options so that the block runs; None if that fails. Added values other than sizes are examples."""
+    factory = BlockFactory(cls, options, WIDTH, BlockContext(INNER_WIDTH))
     with observing():
-        attempts = itertools.chain.from_iterable(map(_completions, _starts(blueprint)))
+        attempts = itertools.chain.from_iterable(map(_completions, _starting_points(factory)))
         for attempt in itertools.islice(attempts, MAX_ATTEMPTS):
             if attempt is not None:
                 return _with_open_size(attempt, options).options
@@ -52,7 +52,7 @@ def working_options(cls: type[Activation], options: Mapping[str, Any]) -> Mappin
 
 
 def _with_open_size(completed: BlockFactory, options: Mapping[str, Any]) -> BlockFactory:
-    """The call without example values for its size, which would keep it from being matched."""
+    """Drops the example values of size settings where possible, since they would prevent parameter matching."""
     sizes = size_settings(completed.cls, completed.options, "option")
     examples = [setting for setting in sizes if not has_setting(options, setting)]
     opened = replace(completed, options=without_settings(completed.options, examples))
@@ -64,44 +64,44 @@ def _with_open_size(completed: BlockFactory, options: Mapping[str, Any]) -> Bloc
     return _with_inner_width(completed) or completed
 
 
-def _starts(blueprint: BlockFactory) -> Iterator[BlockFactory]:
-    """Yields the call as it is, and then with the model's sizes in one setting after another."""
-    yield blueprint
-    settings = [parameter.name for parameter in block_parameters(blueprint.cls) if not is_config(parameter)]
-    settings += open_fields(blueprint.cls)
-    with suppress(Exception):  # which fields of a config it reads is known only if the constructor works
-        settings = list(blueprint.settings())
+def _starting_points(factory: BlockFactory) -> Iterator[BlockFactory]:
+    """Yields the factory unchanged, and then variants that pass the model's sizes to each setting in turn."""
+    yield factory
+    settings = [parameter.name for parameter in block_parameters(factory.cls) if not is_config(parameter)]
+    settings += open_fields(factory.cls)
+    with suppress(Exception):  # the config fields in use are known only if the constructor succeeds
+        settings = list(factory.settings())
     for setting, value in itertools.product(settings, SIZES):
-        yield blueprint.changed(setting, value)
+        yield factory.changed(setting, value)
 
 
-def _completions(blueprint: BlockFactory) -> Iterator[BlockFactory | None]:
-    """Tries values for all that the call lacks. Yields each attempt that works, and None for each other."""
+def _completions(factory: BlockFactory) -> Iterator[BlockFactory | None]:
+    """Tries values for all missing arguments. Yields a factory for each attempt that works, else None."""
     try:
-        given = sized_arguments(blueprint.cls, blueprint.options, blueprint.width, blueprint.model)
-        missing = missing_arguments(blueprint.cls, given)
+        given = sized_arguments(factory.cls, factory.options, factory.width, factory.model)
+        missing = missing_arguments(factory.cls, given)
         if not missing:
-            yield blueprint if _works(blueprint) else None
+            yield factory if _works(factory) else None
     except MissingField as error:
-        missing = missing_fields(blueprint.cls, blueprint.options, error)
-    except Exception:  # a user's own code may raise anything
+        missing = missing_fields(factory.cls, factory.options, error)
+    except Exception:  # user code may raise anything
         missing = []
         yield None
     if missing:
-        for value in (*_values_in_file(blueprint.cls, missing[0]), *_examples(blueprint.cls, missing[0])):
-            for attempt in _completions(blueprint.changed(missing[0], value)):
+        for value in (*_values_in_file(factory.cls, missing[0]), *_examples(factory.cls, missing[0])):
+            for attempt in _completions(factory.changed(missing[0], value)):
                 adds_dropout = attempt is not None and value in list(dropout_rates(attempt.build()))
                 yield None if adds_dropout else attempt
 
 
 def _examples(cls: type, setting: str) -> list[Any]:
-    """The EXAMPLES, but no rate for an argument that is annotated as a whole number."""
+    """Returns the EXAMPLES, without floats if the argument is annotated as int."""
     is_whole = any(each.name == setting and each.annotation in (int, "int") for each in block_parameters(cls))
     return [value for value in EXAMPLES if not (is_whole and isinstance(value, float))]
 
 
 def _values_in_file(cls: type, setting: str) -> list[Any]:
-    """The first value that a config beside the block has for this field, as LlamaConfig has for LlamaMLP."""
+    """Returns this field's value from the first config in the block's module that has it, such as LlamaConfig."""
     _, _, key = setting.partition(".")
     for config in list(vars(sys.modules[cls.__module__]).values()):
         if key and (type(config) is dict or inspect.isclass(config)):
@@ -111,28 +111,28 @@ def _values_in_file(cls: type, setting: str) -> list[Any]:
     return []
 
 
-def _works(blueprint: BlockFactory) -> bool:
-    """Whether the block has matrices, and an output of width D that depends on its input. May raise anything."""
-    validate_options(blueprint.cls, blueprint.options)
-    block = perturbed(blueprint.build()).eval()
-    x = blueprint.tokens(4)
+def _works(factory: BlockFactory) -> bool:
+    """Whether the block has weight matrices and an input-dependent output of width D. May raise any exception."""
+    validate_options(factory.cls, factory.options)
+    block = perturbed(factory.build()).eval()
+    x = factory.tokens(4)
     y = block.compute(x)
     return bool(matrix_parameters(block) and y.shape == x.shape and y.std(0).max() > 0)
 
 
-def _shapes(blueprint: BlockFactory) -> dict[str, tuple[int, ...]]:
-    return {name: tuple(parameter.shape) for name, parameter in blueprint.build().named_parameters()}
+def _shapes(factory: BlockFactory) -> dict[str, tuple[int, ...]]:
+    return {name: tuple(parameter.shape) for name, parameter in factory.build().named_parameters()}
 
 
-def _with_inner_width(blueprint: BlockFactory) -> BlockFactory | None:
-    """The call with F in the setting that gives the matrices that width. None if it has F, or has no such setting."""
-    shapes = _shapes(blueprint)
-    settings = blueprint.settings()
+def _with_inner_width(factory: BlockFactory) -> BlockFactory | None:
+    """Returns a factory that passes F to the setting for the inner width; None if F is in use or no setting fits."""
+    shapes = _shapes(factory)
+    settings = factory.settings()
     if INNER_WIDTH in settings.values() or any(INNER_WIDTH in shape for shape in shapes.values()):
         return None
     for setting, value in settings.items():
         if value is None or type(value) is int:
-            attempt = blueprint.changed(setting, D_FF)
+            attempt = factory.changed(setting, D_FF)
             with suppress(Exception):
                 new_shapes = _shapes(attempt)
                 has_it = any(shape[-2:] == (WIDTH, INNER_WIDTH) for shape in new_shapes.values())
@@ -141,49 +141,52 @@ def _with_inner_width(blueprint: BlockFactory) -> BlockFactory | None:
     return None
 
 
-def option_for_inner_width(blueprint: BlockFactory) -> str:
-    """The option that passes F to a block which has other widths too, and so is not sized unasked; "" if none does."""
-    with observing(), suppress(Exception):  # it may work at one width only
-        if small := _with_inner_width(replace(blueprint, width=WIDTH, model=BlockContext(INNER_WIDTH))):
-            return to_type(blueprint.options, small.options)
+def option_for_inner_width(factory: BlockFactory) -> str:
+    """Returns a hint that names the option which passes F to the block; "" if there is none.
+
+    A block that has several widths is not resized automatically, and needs this option.
+    """
+    with observing(), suppress(Exception):  # the block may support only one width
+        if small := _with_inner_width(replace(factory, width=WIDTH, model=BlockContext(INNER_WIDTH))):
+            return to_type(factory.options, small.options)
     return ""
 
 
-def option_against(blueprint: BlockFactory, has_fault: Callable[[BlockFactory], bool]) -> str:
-    """The option that ends the fault, by flipping a switch or by setting a number to zero; "" if there is none."""
+def option_against(factory: BlockFactory, has_fault: Callable[[BlockFactory], bool]) -> str:
+    """Returns a hint that names a flag to flip or a float to zero so that the fault goes away; "" if none does."""
     with observing():
-        for setting, value in blueprint.settings().items():
+        for setting, value in factory.settings().items():
             if isinstance(value, bool | float):
-                attempt = blueprint.changed(setting, not value if isinstance(value, bool) else 0.0)
+                attempt = factory.changed(setting, not value if isinstance(value, bool) else 0.0)
                 with suppress(Exception):
                     if _works(attempt) and not has_fault(attempt):
-                        return to_type(blueprint.options, attempt.options)
+                        return to_type(factory.options, attempt.options)
     return ""
 
 
-def option_against_biases(blueprint: BlockFactory) -> str:
-    """The switches that remove all biases and leave the matrices as they are; "" if there are none."""
-    current = blueprint
+def option_against_biases(factory: BlockFactory) -> str:
+    """Returns a hint that names the flags which remove all biases but keep the weight shapes; "" if none do."""
+    current = factory
     with observing():
-        for setting, value in blueprint.settings().items():
+        for setting, value in factory.settings().items():
             if isinstance(value, bool):
                 attempt = current.changed(setting, not value)
                 with suppress(Exception):
                     has_fewer = biased_layers(attempt) < biased_layers(current)
                     if has_fewer and _matrix_shapes(attempt) == _matrix_shapes(current) and _works(attempt):
                         current = attempt
-        return "" if biased_layers(current) else to_type(blueprint.options, current.options)
+        return "" if biased_layers(current) else to_type(factory.options, current.options)
 
 
-def _matrix_shapes(blueprint: BlockFactory) -> list[tuple[int, ...]]:
-    return [tuple(table.shape) for table in matrix_parameters(blueprint.build()).values()]
+def _matrix_shapes(factory: BlockFactory) -> list[tuple[int, ...]]:
+    return [tuple(matrix.shape) for matrix in matrix_parameters(factory.build()).values()]
 
 
-def why_not_comparable(blueprint: BlockFactory) -> str:
-    """Says what would make any verdict on the block meaningless, and how to mend it; "" if nothing would."""
-    if is_frozen(blueprint):
-        return "learns nothing, because all its parameters are frozen (build them with requires_grad=True)"
-    if adds_input(blueprint):
-        hint = option_against(blueprint, adds_input) or "take the sum, and any norm around it, out of its forward"
+def why_not_comparable(factory: BlockFactory) -> str:
+    """Returns why a comparison with this block would be meaningless, and how to fix it; "" if the block is fine."""
+    if is_frozen(factory):
+        return "cannot be trained, because all its parameters are frozen (build them with requires_grad=True)"
+    if adds_input(factory):
+        hint = option_against(factory, adds_input) or "remove the sum, and any norm around it, from its forward"
         return f"adds its input to its output, and so does the model: the residual path would count twice ({hint})"
     return ""

@@ -1,7 +1,7 @@
-"""Finds the matrices of a block, and the role that each has in the built-in one: gate, up or down.
+"""Finds a block's weight matrices, and which projection of the built-in block each corresponds to: gate, up or down.
 
-Names and shapes do not tell: a table of coefficients has two axes too, and an expert's matrices may be square. So the
-block is run, and each tensor is followed back to the parameters that it was computed from.
+Names and shapes are not enough: a table of coefficients has two axes too, and an expert's matrices may be square. The
+block is therefore run, and each tensor is traced back to the parameters that it was computed from.
 """
 
 import functools
@@ -21,28 +21,28 @@ PRODUCTS = {
 }  # fmt: skip
 CASTS = {"to", "type_as"}  # their result takes no values from their second argument
 INPUT = "the input"
-TOKENS = 256  # enough to reach the experts of a mixture
-SHORT_AXIS = 16  # an axis up to this length lists coefficients or experts, unless it is D or F
-STEPS, STEP_SIZE = 3, 1e-6  # enough to leave zero, and too little to send a token to another expert
+TOKENS = 256  # enough tokens to reach the experts of a mixture of experts
+SHORT_AXIS = 16  # an axis up to this length indexes coefficients or experts, unless its length is D or F
+STEPS, STEP_SIZE = 3, 1e-6  # enough to move a weight off zero, but too small to change the expert routing
 
 
 class Matrix(NamedTuple):
-    """Where a matrix is in a parameter. One parameter may hold gate and up as its halves."""
+    """The location of a weight matrix in a parameter. A fused parameter holds gate and up as its two halves."""
 
     parameter: str
     is_transposed: bool = False
     half: int | None = None
 
     def of(self, tensor: Tensor) -> Tensor:
-        """The matrix as nn.Linear has it, (..., outputs, inputs): a view of the parameter, or of its gradient."""
-        matrix = tensor.squeeze()  # a convolution of size 1 has further axes
+        """Returns a view of the parameter or its gradient in nn.Linear's layout, (..., outputs, inputs)."""
+        matrix = tensor.squeeze()  # a convolution with kernel size 1 has extra axes
         if self.is_transposed:
             matrix = matrix.mT
         return matrix if self.half is None else matrix.chunk(2, -2)[self.half]
 
 
 class _Tracer(TorchFunctionMode):
-    """Notes which parameters multiply the input, in the order of use, and which others come before each."""
+    """Records which parameters multiply the input, in order of use, and which parameters are upstream of each."""
 
     def __init__(self, tensors: dict[str, Tensor]):
         super().__init__()
@@ -68,7 +68,7 @@ class _Tracer(TorchFunctionMode):
 
 
 def _with_new_axes(equation: str, by_operand: list[set[str]]) -> list[set[str]]:
-    """The operands of an einsum that make new features, as a matrix does. The table in "nfk,fk->nf" does not."""
+    """Returns the einsum operands that add an output axis, like a weight matrix. The "fk" in "nfk,fk->nf" does not."""
     subscripts = equation.replace(" ", "").partition("->")[0].split(",")
     operands = list(zip(subscripts, by_operand, strict=False))
     input_axes = "".join(axes for axes, names in operands if INPUT in names)
@@ -76,7 +76,7 @@ def _with_new_axes(equation: str, by_operand: list[set[str]]) -> list[set[str]]:
 
 
 def _floats(value: Any) -> Iterator[Tensor]:
-    """Yields the floating-point tensors in a value. A choice of experts, which is in integers, is not followed."""
+    """Yields the floating-point tensors in a value. Integer tensors, such as expert indices, are not traced."""
     if isinstance(value, Tensor) and value.is_floating_point():
         yield value
     elif isinstance(value, list | tuple):
@@ -84,53 +84,53 @@ def _floats(value: Any) -> Iterator[Tensor]:
             yield from _floats(entry)
 
 
-@functools.lru_cache  # every layer asks
-def find_matrices(blueprint: BlockFactory) -> dict[str, Matrix]:
-    """The matrices by their names in the built-in block, in the order of use. Further ones are "2.up", "2.down"..."""
+@functools.lru_cache  # called for every layer
+def find_matrices(factory: BlockFactory) -> dict[str, Matrix]:
+    """Returns the weight matrices in order of use, keyed by role: "gate", "up", "down", "2.up", "2.down", ..."""
     with observing():
-        block = perturbed(blueprint.build()).eval()
-        x = blueprint.tokens(TOKENS)
-        tables = matrix_parameters(block)
+        block = perturbed(factory.build()).eval()
+        x = factory.tokens(TOKENS)
+        candidates = matrix_parameters(block)
         linear = [f"{name}.weight" for name, module in block.named_modules() if isinstance(module, nn.Linear)]
-        with _Tracer({**tables, INPUT: x}) as tracer:
+        with _Tracer({**candidates, INPUT: x}) as tracer:
             block.compute(x)
 
-        # An idle expert, or a layer inside compiled code, is not seen at work. Its class still tells.
-        before = tracer.before | {name: set() for name in linear if name in tables and name not in tracer.before}
+        # The tracer misses experts that get no tokens and layers inside compiled code, so add every nn.Linear.
+        before = tracer.before | {name: set() for name in linear if name in candidates and name not in tracer.before}
         shapes = {}
         for name in before:
-            shape = tables[name].squeeze().shape[-2:]
-            is_wide = all(size > SHORT_AXIS or size in (blueprint.width, blueprint.model.inner_width) for size in shape)
+            shape = candidates[name].squeeze().shape[-2:]
+            is_wide = all(size > SHORT_AXIS or size in (factory.width, factory.model.inner_width) for size in shape)
             is_in_chain = bool(before[name] & before.keys()) or any(name in names for names in before.values())
-            if is_wide or (name in linear and is_in_chain):  # a factor of low rank is in a chain, and a router is not
+            if is_wide or (name in linear and is_in_chain):  # keeps low-rank factors, but not a router
                 shapes[name] = shape
 
-        outputs = _outputs(shapes, before, blueprint.width)
+        outputs = _outputs(shapes, before, factory.width)
         ups, downs = [], []
         for name, (rows, columns) in shapes.items():
             may_be_transposed = name not in linear and rows != columns
             if name in outputs:
-                downs.append(Matrix(name, may_be_transposed and columns == blueprint.width))
+                downs.append(Matrix(name, may_be_transposed and columns == factory.width))
             else:
-                ups.append(Matrix(name, may_be_transposed and rows == blueprint.width))
+                ups.append(Matrix(name, may_be_transposed and rows == factory.width))
         return _input_roles(block, ups, downs, x) | _numbered("down", downs)
 
 
 def _outputs(shapes: dict[str, torch.Size], before: dict[str, set[str]], width: int) -> list[str]:
-    """The matrices that lead back to D: each follows another matrix, and none follows it."""
+    """Returns the down projections: matrices back to width D that follow another matrix, and that none follows."""
 
     def last_of(names: list[str]) -> list[str]:
         later = [name for name in names if before[name] & shapes.keys() and width in shapes[name]]
         return [name for name in later if not any(name in before[other] for other in names)]
 
-    # A square matrix after an oblong one, as in a gate on the output, does not count.
+    # A square matrix after a non-square down projection, such as an output gate, is not a down projection.
     oblong = last_of([name for name in shapes if shapes[name] != (width, width)])
     others = [name for name in last_of(list(shapes)) if name not in oblong and before[name].isdisjoint(oblong)]
     return oblong + others or list(shapes)[-1:]
 
 
 def _input_roles(block: Any, ups: list[Matrix], downs: list[Matrix], x: Tensor) -> dict[str, Matrix]:
-    """Of two matrices, `up` is the one in which the block is linear. Where that does not tell, the gate comes first."""
+    """Assigns the roles `gate` and `up`. The block is linear in `up`; if that is ambiguous, the gate comes first."""
     if len(ups) == len(downs) == 1:
         up, down = (matrix.of(block.get_parameter(matrix.parameter)) for matrix in (*ups, *downs))
         if up.shape[-2] == 2 * down.shape[-1]:
@@ -147,7 +147,7 @@ def _is_linear_in(block: Any, matrix: Matrix, x: Tensor) -> bool:
     weights = matrix.of(block.get_parameter(matrix.parameter))
     original = weights.clone()
     outputs = {}
-    for factor in (-1, 0, 1):  # the last one restores it
+    for factor in (-1, 0, 1):  # the last factor restores the weights
         weights.copy_(factor * original)
         outputs[factor] = block.compute(x)
     return are_close(outputs[1] - outputs[0], outputs[0] - outputs[-1])
@@ -158,13 +158,13 @@ def _numbered(role: str, matrices: list[Matrix]) -> dict[str, Matrix]:
 
 
 @functools.lru_cache
-def drawn_parameters(blueprint: BlockFactory) -> set[str]:
-    """The trainable parameters that the constructor draws: what two seeds give is unrelated.
+def drawn_parameters(factory: BlockFactory) -> set[str]:
+    """Returns the trainable parameters that are randomly initialised, meaning that two seeds give unrelated values.
 
-    Listed values are not among them, and neither is an identity matrix with a little noise.
+    This excludes constants, and nearly constant values such as an identity matrix with a little noise.
     """
     with observing():
-        first, second = (dict(blueprint.build(seed).named_parameters()) for seed in range(2))
+        first, second = (dict(factory.build(seed).named_parameters()) for seed in range(2))
         trainable = [name for name in first if first[name].requires_grad]
         # The mean squared difference of independent draws is twice their variance.
         differences = {name: (first[name] - second[name]).abs().square().mean() for name in trainable}
@@ -172,36 +172,39 @@ def drawn_parameters(blueprint: BlockFactory) -> set[str]:
 
 
 @functools.lru_cache
-def drawn_biases(blueprint: BlockFactory) -> list[str]:
-    """The biases of its layers that the constructor draws."""
+def drawn_biases(factory: BlockFactory) -> list[str]:
+    """Returns the biases of linear and convolutional layers that are randomly initialised."""
     with observing():
-        parts = dict(blueprint.build().named_modules())
+        parts = dict(factory.build().named_modules())
     biases = [f"{name}.bias" for name, part in parts.items() if isinstance(part, nn.Linear | nn.Conv1d | nn.Conv2d)]
-    return [name for name in biases if name in drawn_parameters(blueprint)]
+    return [name for name in biases if name in drawn_parameters(factory)]
 
 
 @functools.lru_cache
-def learns_from_zero(blueprint: BlockFactory) -> bool:
-    """Whether its output matrices still learn if they start at zero. Before a ReLU or another zero, they do not."""
-    outputs = {matrix.parameter for role, matrix in find_matrices(blueprint).items() if role.endswith("down")}
-    biases = set(drawn_biases(blueprint))
-    in_use = outputs & _learning(blueprint, at_zero=biases)  # an expert may get no token
-    return bool(in_use) and in_use <= _learning(blueprint, at_zero=biases | outputs)
+def learns_from_zero(factory: BlockFactory) -> bool:
+    """Whether the down projections get gradients when zero-initialised. They do not if followed by a ReLU or a zero."""
+    outputs = {matrix.parameter for role, matrix in find_matrices(factory).items() if role.endswith("down")}
+    biases = set(drawn_biases(factory))
+    in_use = outputs & _parameters_with_gradients(factory, at_zero=biases)  # an expert may get no token
+    return bool(in_use) and in_use <= _parameters_with_gradients(factory, at_zero=biases | outputs)
 
 
-def _learning(blueprint: BlockFactory, at_zero: set[str]) -> set[str]:
-    """The parameters that get a gradient within a few steps. One may have to wait until another has left zero."""
-    learning = set()
+def _parameters_with_gradients(factory: BlockFactory, at_zero: set[str]) -> set[str]:
+    """Returns the parameters that get a gradient within a few steps, after zeroing those in `at_zero`.
+
+    Several steps are needed because a parameter may get a gradient only after another has moved off zero.
+    """
+    with_gradients = set()
     with observing():
-        block = blueprint.build().train()
+        block = factory.build().train()
         for name in at_zero:
             block.get_parameter(name).zero_()
-        x = blueprint.tokens(TOKENS).requires_grad_()
+        x = factory.tokens(TOKENS).requires_grad_()
         for _ in range(STEPS):
             with torch.enable_grad():
                 (block.compute(x) * x).sum().backward()
             for name, parameter in block.named_parameters():
                 if parameter.grad is not None and 0 < parameter.grad.norm() < torch.inf:
-                    learning.add(name)
+                    with_gradients.add(name)
                     parameter.add_(parameter.grad.sgn(), alpha=STEP_SIZE)
-    return learning
+    return with_gradients

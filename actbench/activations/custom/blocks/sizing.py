@@ -1,7 +1,8 @@
-"""Finds the settings that size a block, whatever their names, by building it with other values and comparing shapes.
+"""Finds the settings that control a block's inner width, whatever their names, by varying them and comparing shapes.
 
-Each then gets its value from the F that the block is offered, so nn/width.py has only F to search for. A run does not
-record these values: stored runs are built by the same rules, and must keep their shapes if the rules change.
+Their values are then derived from the inner width F offered to the block, so nn/width.py only has to search over F.
+A run does not record these values. Stored runs are rebuilt by the same rules, so a change to the rules must not change
+their shapes.
 """
 
 import itertools
@@ -25,25 +26,26 @@ from actbench.activations.custom.blocks.arguments import (
 from actbench.activations.custom.execution import working_folder
 from actbench.activations.custom.isolation import isolated, silenced
 
-WIDTH, INNER_WIDTH = 48, 80  # at which options are tried: small, and unlike the numbers that code has in it
-STAND_INS = (8, 0.0, "gelu", None)  # for settings without a value: a size or a count, a rate, a function, the rest
+WIDTH, INNER_WIDTH = 48, 80  # D and F for probing: small, and unlikely to match a constant in the user's code
+PLACEHOLDERS = (8, 0.0, "gelu", None)  # tried for missing settings: a size or count, a probability, a function, other
 MAX_ATTEMPTS = 100
-MULTIPLE = 8  # to which the built-in block is rounded
+MULTIPLE = 8  # the built-in block's inner width is rounded to a multiple of this
 
 Shapes = dict[str, tuple[int, ...]]
-# The inner width itself, its ratio to D, the same in whole numbers, a further factor on it, and what it is rounded to.
+# What a setting specifies: the inner width, its ratio to D, that ratio as an integer, an extra factor on the inner
+# width, or the multiple that the inner width is rounded to.
 Kind = Literal["width", "ratio", "whole ratio", "factor", "multiple"]
 Origin = Literal["option", "missing", "default"]
 
 
 class SizeSetting(NamedTuple):
-    """How an argument, or a field of a config, acts on the inner width, and where it has its value from."""
+    """How an argument or config field affects the inner width, and where its value comes from."""
 
     kind: Kind
     origin: Origin
 
     def value(self, width: int, inner_width: int) -> float:
-        """The value that passes on F to a block of width D."""
+        """Returns the value of this setting that gives a block of width D the inner width F."""
         match self.kind:
             case "width":
                 return inner_width
@@ -60,7 +62,7 @@ _observed: dict[tuple[type, str], dict[str, SizeSetting]] = {}
 
 
 def sized_arguments(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, Any]:
-    """The constructor's arguments: `block_arguments`, with the `size_values`."""
+    """Returns the constructor's arguments: `block_arguments`, with the `size_values` filled in."""
     given = for_constructor(options)
     for setting, value in size_values(cls, options, width, model).items():
         given = with_setting(given, setting, value)
@@ -68,7 +70,7 @@ def sized_arguments(cls: type, options: Mapping[str, Any], width: int, model: Bl
 
 
 def size_values(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, float]:
-    """Values for the size settings that have none, and with the option RESIZE also for those that have a default."""
+    """Returns values for the size settings that lack one. The option RESIZE also overrides their defaults."""
     settings = size_settings(cls, options, "missing")
     if options.get(RESIZE):
         settings |= size_settings(cls, options, "default")
@@ -76,7 +78,7 @@ def size_values(cls: type, options: Mapping[str, Any], width: int, model: BlockC
 
 
 def size_settings(cls: Any, options: Mapping[str, Any], origin: Origin) -> dict[str, SizeSetting]:
-    """The size settings of this origin, by names such as "mult" or "config.ratio". Empty if it cannot be built."""
+    """Returns the size settings with this origin, by name ("mult", "config.ratio"). Empty if the constructor fails."""
     if getattr(cls, "module_class", None) is None:
         return {}
     names = {parameter.name for parameter in parameters_of(cls)}
@@ -85,7 +87,7 @@ def size_settings(cls: Any, options: Mapping[str, Any], origin: Origin) -> dict[
     key = (cls.module_class, repr(sorted(given.items())))
     if key not in _observed:
         settings: dict[str, SizeSetting] = {}
-        # What is wrong with the constructor is reported when the block is built for use.
+        # Errors in the constructor are reported later, when the block is built for use.
         with suppress(Exception, SystemExit), silenced(), on_cpu(), isolated(working_folder(cls)):
             settings = _observe(_Call(cls.module_class, given))
         _observed[key] = settings
@@ -94,7 +96,7 @@ def size_settings(cls: Any, options: Mapping[str, Any], origin: Origin) -> dict[
 
 @dataclass(frozen=True)
 class _Call:
-    """A call of the user's own class. A `BlockFactory` would ask this file for the sizes."""
+    """A constructor call of the user's class. `BlockFactory` cannot be used here, as it depends on this module."""
 
     cls: type
     options: Mapping[str, Any]
@@ -106,14 +108,14 @@ class _Call:
         return block_arguments(self.cls, self.options, WIDTH, BlockContext(inner_width))
 
     def shapes(self, inner_width: int = INNER_WIDTH) -> Shapes:
-        """The shapes of the parameters; empty if the constructor does not take these values."""
+        """Returns the parameters' shapes; empty if the constructor rejects these values."""
         with suppress(Exception):
             block = self.cls(**self.arguments(inner_width))
             return {name: tuple(parameter.shape) for name, parameter in block.named_parameters()}
         return {}
 
     def numbers(self, inner_width: int) -> dict[str, float | None]:
-        """The settings whose value is a number or None. A field that the constructor can do without counts as None."""
+        """Returns the settings whose value is a number or None. A missing optional config field counts as None."""
         arguments = self.arguments(inner_width)
         self.cls(**arguments)
         values: dict[str, Any] = {}
@@ -127,8 +129,8 @@ class _Call:
 
 
 def _observe(written: _Call) -> dict[str, SizeSetting]:
-    """Tries each number that the constructor takes. May raise anything."""
-    call = next(filter(None, itertools.islice(_with_stand_ins(written), MAX_ATTEMPTS)))
+    """Finds the size settings by varying each numeric argument of the constructor. May raise any exception."""
+    call = next(filter(None, itertools.islice(_with_placeholders(written), MAX_ATTEMPTS)))
     numbers = call.numbers(INNER_WIDTH)
     when_wider = call.numbers(2 * INNER_WIDTH)
     origins: dict[str, Origin] = {}
@@ -149,7 +151,7 @@ def _observe(written: _Call) -> dict[str, SizeSetting]:
             settings[name] = SizeSetting("multiple", origin)
             call = call.changed(name, MULTIPLE)
 
-    # Only one setting may pass on F: an option or a required one, rather than one with a default.
+    # Only one setting may carry F. Prefer an explicit option, then a required argument, then one with a default.
     has_source = call.shapes() != call.shapes(10 * INNER_WIDTH)
     for name in sorted(origins, key=lambda name: ("option", "missing", "default").index(origins[name])):
         origin = origins[name]
@@ -164,8 +166,8 @@ def _observe(written: _Call) -> dict[str, SizeSetting]:
     return settings
 
 
-def _with_stand_ins(call: _Call) -> Iterator[_Call | None]:
-    """Tries values for all that the call lacks. Yields each attempt that builds, and None for each other."""
+def _with_placeholders(call: _Call) -> Iterator[_Call | None]:
+    """Tries placeholder values for all missing arguments. Yields the call for each attempt that builds, else None."""
     arguments = call.arguments()
     missing = missing_arguments(call.cls, arguments)
     if not missing:
@@ -174,15 +176,15 @@ def _with_stand_ins(call: _Call) -> Iterator[_Call | None]:
             yield call
         except MissingField as error:
             missing = missing_fields(call.cls, call.options, error)
-        except Exception:  # a user's own code may raise anything
+        except Exception:  # user code may raise anything
             yield None
     if missing:
-        for value in STAND_INS:
-            yield from _with_stand_ins(call.changed(missing[0], value))
+        for value in PLACEHOLDERS:
+            yield from _with_placeholders(call.changed(missing[0], value))
 
 
 def _grows_slowly(call: _Call, setting: str) -> bool:
-    """Whether larger values are safe to try. A tree with 2 ** depth leaves would fill the memory."""
+    """Whether large values of the setting are safe to try. A tree with 2 ** depth leaves would run out of memory."""
     builds = (call.changed(setting, value).shapes() for value in (2, 3, 4, 8))
     for before, after in itertools.pairwise(filter(None, builds)):
         if before.keys() != after.keys():
@@ -203,10 +205,10 @@ def _is_multiple(call: _Call, setting: str) -> bool:
 
 
 def _kind_of_source(call: _Call, setting: str) -> Kind | None:
-    """What the setting is, if the inner width grows in proportion to it."""
+    """Returns the setting's kind if the inner width grows in proportion to it, else None."""
     low, high = 24, 56
     widths = _inner_widths(call, setting, low, high)
-    if widths is None or not 1.5 < widths[1] / widths[0] < 3:  # 7/3, but for rounding
+    if widths is None or not 1.5 < widths[1] / widths[0] < 3:  # 56 / 24 = 7/3, up to rounding
         return None
     if widths[1] < 4 * high:
         return "width"
@@ -214,15 +216,15 @@ def _kind_of_source(call: _Call, setting: str) -> Kind | None:
 
 
 def _inner_widths(call: _Call, setting: str, first: int, second: int) -> tuple[int, int] | None:
-    """The inner width at two values of the setting. None if it changes nothing, or anything else.
+    """Returns the inner width at two values of the setting; None if the setting changes no shape, or another size.
 
-    A number of experts, a rank or a degree changes the size too, but it belongs to the design that is to be compared.
+    The number of experts, a rank or a degree also changes the parameter count, but is part of the design under test.
     """
     before = call.changed(setting, first).shapes()
     after = call.changed(setting, second).shapes()
     if before.keys() != after.keys():
         return None
-    lengths = set()  # of the axes that change, before and after
+    lengths = set()  # (before, after) for each axis that changes
     n_projections = 0
     stacking_axes = set()
     for name, shape in after.items():
@@ -232,9 +234,10 @@ def _inner_widths(call: _Call, setting: str, first: int, second: int) -> tuple[i
                 n_projections += WIDTH in shape
                 if len(shape) > 2 and WIDTH in shape:
                     stacking_axes.add(axis)
-            elif new > WIDTH:  # the inner width, which has stayed
+            elif new > WIDTH:  # this is the inner width, and it has not changed
                 return None
-    # The inner width is on the way from D and on the way back, as rows and as columns. Experts are on one axis in both.
+    # The inner width appears in both the up and the down projection, as rows in one and as columns in the other.
+    # The number of experts appears on the same axis in both.
     if n_projections < 2 or len(stacking_axes) == 1:
         return None
     old, new = min(lengths)
