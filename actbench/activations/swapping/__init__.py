@@ -1,23 +1,23 @@
-"""Puts an activation into anybody's model: what `actbench.swap`, `parameter_groups` and `restore` do.
+"""Replaces the activations of any PyTorch model. Implements `actbench.swap`, `parameter_groups` and `restore`.
 
-Begin with swap.py. It takes these steps, in this order:
+Start reading at swap.py, which calls the other modules in this order:
 
-    slots.py         finds the model's activations
-    choosing.py      picks those of the feed-forward blocks; inline.py explains what to change if one has none
-    observation.py   runs the sample, to learn which inputs each of them gets
-    start.py         fits the new activation to the old one on those inputs
-    scratch.py       or else, for a training from scratch, sees to it that the activation is as in `try`
-    state.py         prepares it for training and saving, with coordinates.py (what learns) and record.py (what it is)
-    ranks.py         gives every process of a distributed job the same start
-    checks.py        watches the swapped model, with bypass.py, which raises if a block skips its activation
+    slots.py         finds the model's activation sites ("slots")
+    choosing.py      selects the sites in feed-forward blocks; inline.py suggests a fix if a block has no such site
+    observation.py   runs the model on the sample batch and records each activation's inputs
+    start.py         initialises the new activation by fitting it to the old one on those inputs
+    scratch.py       for training from scratch, sets the activation up as in `try` instead of fitting it
+    state.py         prepares it for training (coordinates.py) and for saving (record.py)
+    ranks.py         gives every rank of a distributed job the same initial coefficients
+    checks.py        adds run-time checks to the model; bypass.py raises if a block skips its activation
 
-restoring.py goes the other way: from the records in a state dict to a model with the same activations.
-patches.py keeps transformers and peft from loading a saved model without them.
+restoring.py rebuilds the swapped activations of a saved model from the records in its state dict.
+patches.py prevents transformers and peft from silently loading a saved model without them.
 
-From scratch, plain_blocks.py may first take the gates out of the blocks, and downstream.py observes what reaches their
-second matrix.
+For training from scratch, plain_blocks.py can first convert gated blocks into ungated ones, and downstream.py checks
+that the activation's output reaches the down projection unchanged.
 
-value.py serves a gated function that is more than a function of the gate times the value.
+value.py supports gated activations that are not of the form f(gate) * value.
 
-Three files serve what comes after a swap: recomputing.py the backward pass, adapters.py peft, and sharding.py FSDP2.
+Three modules matter after the swap: recomputing.py for the backward pass, adapters.py for peft, sharding.py for FSDP2.
 """

@@ -1,10 +1,10 @@
-"""Makes swapped activations a part of peft's adapters, so that they learn, are saved and are switched off with them.
+"""Makes swapped activations part of a peft adapter, so that they are trained, saved and disabled together with it.
 
-peft saves what is inside its ModulesToSaveWrapper: the base model's module, and a copy for each adapter. Activations
-get such a wrapper here, because `modules_to_save` is easily forgotten, and peft refuses it inside stacked experts.
+peft saves the contents of its ModulesToSaveWrapper, which holds the base model's module and a copy for each adapter.
+This module adds the wrapper itself, because `modules_to_save` is easy to forget and peft rejects it in stacked experts.
 
-`restore` may come before there is an adapter. It then puts the activation into the base model, but only as a loan:
-once peft has made the adapter, the function that it displaced comes back.
+`restore` may be called before the adapter exists. The activation is then installed in the base model temporarily. Once
+peft has created the adapter, the activation moves into the adapter and the base model gets its original function back.
 """
 
 import copy
@@ -22,13 +22,13 @@ from actbench.errors import BadInput, Problem
 ADAPTER_PREFIX = "base_model.model."  # of the keys in a saved adapter
 DISPLACED = "swap_displaced"
 PROMPT_LEARNING = Problem(
-    "an adapter of prompt or prefix tuning is loaded without swapped activations",
-    hint="use LoRA, or another method of peft that adapts the layers",
+    "a prompt-tuning or prefix-tuning adapter would be loaded without swapped activations",
+    hint="use LoRA, or another peft method that adapts the layers",
 )
 
 
 def is_of_adapter(key: str) -> bool:
-    """Whether the key is as in a saved adapter, which leaves out the name of peft's copy."""
+    """Whether the key comes from a saved adapter. Such keys omit the "modules_to_save.NAME" part."""
     return key.startswith(ADAPTER_PREFIX) and not PEFT_COPY.search(key)
 
 
@@ -51,14 +51,15 @@ def adapters_with_activations(model: nn.Module) -> set[str]:
     return {_adapter_of(name) for name, module in model.named_modules() if record_of(module)} - {""}
 
 
-def lend(activation: nn.Module, slot: Slot) -> None:
-    """Notes in an adapter's activation which function of the base model it is about to displace."""
+def record_displaced(activation: nn.Module, slot: Slot) -> None:
+    """Records on an adapter's activation which function of the base model it is about to replace."""
     old = slot.get()
-    vars(activation)[DISPLACED] = getattr(old, DISPLACED, old)  # not as a submodule, which would be saved
+    # Bypasses submodule registration, so that it is not saved.
+    vars(activation)[DISPLACED] = getattr(old, DISPLACED, old)
 
 
-def end_loans(model: nn.Module, adapter: str) -> None:
-    """Moves the activations that were lent to the base model into the adapter, and puts the old functions back."""
+def move_into_adapter(model: nn.Module, adapter: str) -> None:
+    """Moves temporarily installed activations into the adapter, and restores the base model's original functions."""
     _follow_loading(model)
     for name, activation in list(model.named_modules()):
         if DISPLACED not in vars(activation):
@@ -72,16 +73,16 @@ def end_loans(model: nn.Module, adapter: str) -> None:
             _copy_for(model, name, adapter).set(activation)
 
 
-def adopt_activations(model: nn.Module, adapter: str, learns: bool) -> None:
-    """Gives an adapter that peft has just made its own copies of the swapped activations."""
-    end_loans(model, adapter)
+def adopt_activations(model: nn.Module, adapter: str, is_trainable: bool) -> None:
+    """Gives a newly created adapter its own copies of the swapped activations."""
+    move_into_adapter(model, adapter)
     for name, activation in list(model.named_modules()):
         place = name.removesuffix(".original_module")
         if record_of(activation) and not PEFT_COPY.search(place):
             _copy_for(model, place, adapter).set(copy.deepcopy(activation))
     for name, activation in model.named_modules():
         if record_of(activation) and _adapter_of(name) == adapter:
-            activation.requires_grad_(learns and adapter == active_adapter(model))
+            activation.requires_grad_(is_trainable and adapter == active_adapter(model))
 
 
 def _adapter_of(name: str) -> str:
@@ -94,7 +95,7 @@ def _as_module(function: Any) -> nn.Module:
 
 
 def _copy_for(model: nn.Module, name: str, adapter: str) -> Slot:
-    """The slot of the adapter's copy of the module `name`. Makes the copy, and the wrapper, if there is none."""
+    """Returns the slot of the adapter's copy of the module `name`, creating the copy and its wrapper if needed."""
     for path, _ in model.named_modules():
         if _adapter_of(path) == adapter and PEFT_COPY.sub("", path) == name:
             return slot_at(model, path)
@@ -115,7 +116,7 @@ def _wrapper_class() -> Any:
 
     class ActivationWrapper(ModulesToSaveWrapper):  # type: ignore[misc,unused-ignore]
         def adapter_state_dict_load_map(self, adapter_name: str) -> dict[str, str]:
-            """Leaves the keys to `_before_loading`. The saved adapter may have another activation, or none."""
+            """Leaves loading to `_before_loading`, since the saved adapter may have another activation or none."""
             return {}
 
     return ActivationWrapper
@@ -128,13 +129,13 @@ def _follow_loading(model: nn.Module) -> None:
 
 
 def _before_loading(model: Any, state: dict[str, Tensor], prefix: str, *_: Any) -> None:
-    """Builds the activations of the adapter that is being loaded, and renames their keys, which peft would drop."""
+    """Builds the activations of the adapter being loaded, and renames their keys so that peft does not drop them."""
     records = [key for key in state if key.endswith(RECORD) and is_of_adapter(key)]
     adapter = _adapter_being_loaded(model, state) if records else None
     if adapter is None:
         return
     trusted = [record.code() for module in model.modules() if (record := record_of(module))]
-    learns = any(weight.requires_grad for key, weight in model.named_parameters() if _is_weight_of(adapter, key))
+    is_trainable = any(weight.requires_grad for key, weight in model.named_parameters() if _is_weight_of(adapter, key))
     for key in records:
         saved_at = key.removesuffix(RECORD)
         record = read_record(state[key], key)
@@ -142,8 +143,9 @@ def _before_loading(model: Any, state: dict[str, Tensor], prefix: str, *_: Any) 
             refuse_code(record, "first load this adapter into actbench.restore(base_model, FOLDER, trust_code=True)")
         slot = _copy_for(model, saved_at.removeprefix(prefix).removesuffix("."), adapter)
         present = record_of(slot.get())
-        if present is None or present.function() != record.function():  # otherwise an optimiser may hold it
-            install(model, slot, rebuild(record, state, saved_at).requires_grad_(learns))
+        # Keeps a matching module, which an optimiser may hold.
+        if present is None or present.function() != record.function():
+            install(model, slot, rebuild(record, state, saved_at).requires_grad_(is_trainable))
         for name in [name for name in state if name.startswith(saved_at)]:
             state[f"{prefix}{slot.name}.{name.removeprefix(saved_at)}"] = state.pop(name)
 
@@ -156,5 +158,5 @@ def _adapter_being_loaded(model: nn.Module, keys: Collection[str]) -> str | None
 
 
 def _is_weight_of(adapter: str, key: str) -> bool:
-    """Whether the key is that of one of the adapter's weights, as "up.lora_A.mine.weight" is."""
+    """Whether the key names one of the adapter's weights, such as "up.lora_A.mine.weight" for the adapter "mine"."""
     return adapter in key.split(".")[-2:]

@@ -1,7 +1,7 @@
-"""Raises when a block runs without calling its swapped activation, as it does once a fused kernel is patched in.
+"""Raises an error if a block runs without calling its swapped activation, as happens with a patched-in fused kernel.
 
-A block's hooks note that a call is due, and look afterwards whether it came. torch.compile runs the functions under
-`assume_constant_result` once, while it traces, and leaves them out of its graph. So compiled blocks are checked too.
+A block's pre-hook sets a flag, the activation clears it, and the block's forward hook checks it. torch.compile runs
+`assume_constant_result` functions once during tracing and omits them from the graph, so compiled blocks are covered.
 """
 
 import inspect
@@ -18,7 +18,7 @@ from actbench.errors import BadInput, Problem
 FUSED_KERNEL = "turn off fused kernels for the feed-forward blocks, such as those of use_liger_kernel"
 
 _THREAD = threading.local()  # DataParallel runs each replica in a thread
-_COMPILED: set[str] = set()  # the activations that a compiled graph computes, where no hook sees their calls
+_COMPILED: set[str] = set()  # activations inside a compiled graph, whose calls the hooks cannot see
 
 
 def check_bypassed(bypassed: Sequence[Slot], chosen: Sequence[Slot]) -> None:
@@ -27,17 +27,17 @@ def check_bypassed(bypassed: Sequence[Slot], chosen: Sequence[Slot]) -> None:
     names = [slot.name for slot in bypassed if slot.parent not in swapped_blocks]
     if names:
         message = f"some blocks would keep the old function, because they run without calling {some(names)}"
-        raise BadInput(Problem(message, hint=f"{FUSED_KERNEL}, or choose the other blocks with where="))
+        raise BadInput(Problem(message, hint=f"{FUSED_KERNEL}, or select the other blocks with where="))
 
 
 def report_calls(activation: nn.Module, name: str) -> None:
-    """Makes a new activation note its calls for the blocks that watch it."""
+    """Registers the hook with which a new activation reports its calls to the enclosing blocks."""
     vars(activation)["swap_name"] = name
     activation.register_forward_pre_hook(_before_activation)
 
 
 def watch_calls(model: nn.Module, slot: Slot) -> None:
-    """Watches the slot's new activation from its block and from the layer around that: either may be patched."""
+    """Adds the check to the activation's block and to the enclosing layer, since either may be patched."""
     path = PEFT_COPY.sub("", slot.name).split(".")
     for depth in range(len(path))[-2:]:
         module = model.get_submodule(".".join(path[:depth]))
@@ -59,13 +59,13 @@ def _after_block(block: Any, inputs: Any, output: Any) -> None:
     module = block
     for attribute in block.swap_path:
         module = _in_use(getattr(module, attribute, None))
-    has_no_tokens = bool(inputs) and isinstance(inputs[0], Tensor) and inputs[0].numel() == 0  # as an expert may
+    has_no_tokens = bool(inputs) and isinstance(inputs[0], Tensor) and inputs[0].numel() == 0  # e.g. an idle expert
     if hasattr(module, "swap_name") and not has_no_tokens:
         _check_call(module.swap_name, type(block).__name__, _may_skip(block))
 
 
 def _may_skip(module: Any) -> bool:
-    """Whether it is the layer around a block, and runs its own code, which may skip the block as LayerDrop does."""
+    """Whether the module is an unpatched layer around a block. It may skip the block legitimately, as in LayerDrop."""
     if len(module.swap_path) == 1 or torch.compiler.is_compiling():
         return False
     written = [f"{cls.__qualname__}.forward" for cls in type(module).__mro__]
@@ -73,7 +73,7 @@ def _may_skip(module: Any) -> bool:
 
 
 def _in_use(module: Any) -> Any:
-    """The module itself or, for a wrapper of peft, the one inside that it calls."""
+    """Returns the module that a peft wrapper currently calls; any other module is returned unchanged."""
     copies = getattr(module, "modules_to_save", None)
     if not isinstance(copies, nn.ModuleDict):
         return module

@@ -1,7 +1,8 @@
-"""Chooses the activations that a swap replaces: those of all feed-forward blocks and no others, or those of `where`.
+"""Selects the activations to replace: by default those of all feed-forward blocks, or else those matching `where`.
 
-Other modules also have an activation between two matrices: adapters, recurrent mixers, the gate of Gemma's per-layer
-inputs. A module is *certainly* a feed-forward block if it is named as one, or has nothing but a block's matrices.
+Other modules also have an activation between two linear layers: adapters, recurrent mixers, the gate of Gemma's
+per-layer inputs. A module counts as *certainly* a feed-forward block if it is named like one, or if it contains only
+the linear layers of such a block.
 """
 
 import re
@@ -29,7 +30,7 @@ ATTENTION_NAME = re.compile(r"attn|attention", re.IGNORECASE)
 
 
 def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slot]:
-    """The slots whose names match a pattern of `where`, or else those of the feed-forward blocks. Raises BadInput."""
+    """Returns the slots that match a pattern in `where`, or else those of the feed-forward blocks. Raises BadInput."""
     slots = [slot for slot in slots if not slot.is_set_aside]
     if not slots:
         raise nothing_to_replace(model, "no attribute of the model is an activation function")
@@ -38,7 +39,7 @@ def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] |
 
     candidates = [slot for slot in slots if slot.width]
     if not candidates:
-        hint = f"where='PATTERN' chooses among the others: {some([slot.name for slot in slots])}"
+        hint = f"where='PATTERN' selects other activations: {some([slot.name for slot in slots])}"
         raise nothing_to_replace(model, f"no feed-forward block has its activation as an attribute ({hint})")
     chosen = _without_lookalikes(_without_heads(candidates))
     missed = dict(_missed_blocks(model, candidates, chosen))
@@ -52,7 +53,7 @@ def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] |
 
 
 def nothing_to_replace(model: nn.Module, reason: str) -> BadInput:
-    """The error for a model that has no activation to replace, which most often calls its function inline."""
+    """Returns the error for a model with no replaceable activation, usually because `forward` calls it inline."""
     blocks = [module for module in model.modules() if block_matrices(module)]
     return BadInput(f"nothing to replace: {reason}. {lines_to_change(blocks)}")
 
@@ -72,18 +73,18 @@ def _matching(slots: Sequence[Slot], patterns: Sequence[str]) -> list[Slot]:
 
 
 def _own_name(slot: Slot) -> str:
-    """Its name without the part that peft's wrapper adds."""
+    """Returns the slot's name without the part that peft's wrapper adds."""
     return PEFT_COPY.sub("", slot.name)
 
 
 def _as_where(slots: Sequence[Slot]) -> str:
-    """The argument that chooses these slots."""
+    """Returns the `where=` argument that selects these slots, as text for a hint."""
     patterns = dict.fromkeys(re.sub(r"\b\d+\.", "*.", _own_name(slot)) for slot in slots)
     return f"where={list(patterns)}"
 
 
 def _layer(name: str) -> str:
-    """The numbered layer that a module is in or is, such as "model.layers.3"; empty if there is none."""
+    """Returns the name of the numbered layer that is or contains the module, such as "model.layers.3"; else ""."""
     match = re.match(r"(.*?\.)??\d+(?=\.|$)", name)
     return match[0] if match else ""
 
@@ -93,7 +94,7 @@ def _block_name(slot: Slot) -> str:
 
 
 def _without_heads(slots: Sequence[Slot]) -> list[Slot]:
-    """Beside numbered layers, something that looks like a block is a head or a projector, unless it has their class."""
+    """Drops heads and projectors: block-like modules outside the numbered layers, unless they have a block's class."""
     in_layers = [slot for slot in slots if _layer(_block_name(slot))]
     if not in_layers:
         return list(slots)
@@ -103,7 +104,10 @@ def _without_heads(slots: Sequence[Slot]) -> list[Slot]:
 
 
 def _without_lookalikes(slots: Sequence[Slot]) -> list[Slot]:
-    """Leaves out each doubtful kind of module that shares a layer with a certain block. Raises BadInput for others."""
+    """Drops the uncertain modules whose class occurs in the same layer as a certain feed-forward block.
+
+    Raises BadInput if any other uncertain module remains.
+    """
     simple = [slot for slot in slots if _is_simple(slot.parent, slot.matrices)]
     certain = []
     for slot in slots:
@@ -130,7 +134,7 @@ def _is_named_block(name: str, module: nn.Module) -> bool:
 
 
 def _is_simple(module: nn.Module, matrices: Sequence[LinearShape]) -> bool:
-    """Whether it has a block's matrices alone, without a convolution, and is no bottleneck as an adapter is."""
+    """Whether the module has only a block's linear layers, with no convolution and no adapter-like bottleneck."""
     if any(isinstance(child, nn.Conv1d | nn.Conv2d) for child in module.children()):
         return False
     if has_gate(matrices):
@@ -141,7 +145,7 @@ def _is_simple(module: nn.Module, matrices: Sequence[LinearShape]) -> bool:
 def _missed_blocks(
     model: nn.Module, candidates: Sequence[Slot], chosen: Sequence[Slot]
 ) -> Iterator[tuple[str, nn.Module]]:
-    """Yields the feed-forward blocks that hold no activation, with their names."""
+    """Yields (name, module) for each feed-forward block that has no activation attribute."""
     blocks = {_block_name(slot) for slot in candidates}
     holders = {".".join(name.split(".")[:depth]) for name in blocks for depth in range(name.count(".") + 2)}
     swapped = tuple(f"{_block_name(slot)}." for slot in chosen if _is_named_block(_block_name(slot), slot.parent))
@@ -155,7 +159,7 @@ def _missed_blocks(
 
 
 def _is_block(name: str, module: nn.Module) -> bool:
-    if matrix_of(module):  # ALBERT calls its first matrix "ffn"
+    if matrix_of(module):  # ALBERT calls its first linear layer "ffn"
         return False
     if BLOCK_NAME.search(type(module).__name__) or BLOCK_NAME.match(name.rpartition(".")[2]):
         return any(weight.ndim > 1 for weight in module.parameters())

@@ -1,6 +1,6 @@
-"""What a swapped activation trains: one vector, `offset`. Its coefficients are origin + basis @ offset.
+"""Reparametrises a swapped activation's coefficients as origin + basis @ offset. Only the vector `offset` is trained.
 
-With a whitening basis, any optimiser takes whitened steps.
+If `basis` is a whitening matrix, any optimiser takes its steps in whitened coordinates.
 """
 
 import functools
@@ -13,21 +13,21 @@ from torch import Tensor, nn
 from actbench.activations.base import LOW_PRECISION
 from actbench.activations.swapping.sharding import Host, in_dtype_of_group
 
-# Fills the buffer of a coefficient's name, so that a dict made from `named_buffers` is not mistaken for an edit.
-# NaN would fail a program's checks of its buffers. 16 bits hold this number exactly.
+# Placeholder in the buffer that keeps a coefficient's name, so that loading a dict made from `named_buffers` is not
+# mistaken for an edit. NaN would fail a user's checks for finite buffers. The value is exact in fp16 and bf16.
 NO_VALUE = -24576.0
 
 
 class Coordinates(nn.Module):
     """An activation's coefficients as origin + basis @ offset. A `basis` of None stands for the identity.
 
-    `origin` and `offset` have all parameters, flattened and joined. Each of G sets of K coefficients uses the `basis`
-    (K, K).
+    `origin` and `offset` cover all parameters, flattened and concatenated. The same `basis` (K, K) is applied to each
+    of the G sets of K coefficients.
     """
 
     origin: Tensor
     basis: Tensor | None
-    host: Host | None = None  # from the swap until FSDP shards the offset
+    host: Host | None = None  # set from the swap until FSDP shards the offset
 
     def __init__(self, parameters: Mapping[str, Tensor], basis: Tensor | None):
         super().__init__()
@@ -39,14 +39,14 @@ class Coordinates(nn.Module):
         self.before_cast = dict(self.named_buffers())
 
     def __setattr__(self, name: str, value: Any) -> None:
-        """Notices when `fully_shard` replaces the offset with its shard. torch has no hook for that moment."""
+        """Intercepts `fully_shard` replacing the offset with its shard, for which torch has no hook."""
         if name == "offset" and hasattr(value, "full_tensor") and self.host is not None:
             value = in_dtype_of_group(value, self, self.host)
-            self.host = None  # FSDP sets it again in every step
+            self.host = None  # FSDP reassigns the offset in every step
         super().__setattr__(name, value)
 
     def _apply(self, fn: Callable[[Tensor], Tensor], recurse: bool = True) -> Self:
-        """Keeps the offset's precision through `model.bfloat16()`, which would round its small steps away."""
+        """Keeps the offset's dtype under `model.bfloat16()`, since small updates would be lost to rounding."""
 
         def without_rounding(tensor: Tensor) -> Tensor:
             new = fn(tensor)
@@ -62,22 +62,23 @@ class Coordinates(nn.Module):
         return {name: part.view(self.shapes[name]) for name, part in zip(self.shapes, parts, strict=True)}
 
     def constants(self) -> dict[str, Tensor]:
-        """The buffers by name, without the rounding of `model.to(torch.bfloat16)`, which would change the function."""
+        """Returns the buffers by name as they were before any cast to 16 bits, which would change the function."""
         if self.origin.dtype not in LOW_PRECISION:
             return {name: getattr(self, name) for name in self.before_cast}
         constants = {name: tensor.to(self.origin.device) for name, tensor in self.before_cast.items()}
-        if not torch.compiler.is_compiling():  # a side effect would break up the compiler's graph
+        if not torch.compiler.is_compiling():  # a side effect would cause a graph break
             self.before_cast = constants  # so that they are copied to a new device only once
         return constants
 
     def joined(self, offset: Tensor, origin: Tensor, basis: Tensor | None = None) -> Tensor:
-        """The coefficients that these tensors give, in the order of `origin`."""
-        if offset.is_meta or (basis is not None and basis.is_meta):  # `from_pretrained` places them in any order
+        """Returns origin + basis @ offset as a flat vector, in the order of `origin`."""
+        if offset.is_meta or (basis is not None and basis.is_meta):  # `from_pretrained` loads them in any order
             return origin.to("meta")
         offset = offset.to(origin.device)
         if basis is None:
             return origin + offset
-        basis = basis.clone()  # DDP writes to buffers at each call, when an earlier call's backward may still need them
+        # DDP overwrites buffers at each call, while an earlier call's backward may still need them.
+        basis = basis.clone()
         by_set = offset.view(-1, 1, len(basis))  # (G, 1, K)
         change = (basis * by_set).sum(-1)  # (G, K); autocast would compute `@` in bf16
         by_parameter = change.split([size // len(change) for size in self.sizes], dim=1)
@@ -85,14 +86,14 @@ class Coordinates(nn.Module):
 
 
 def add_coordinates(activation: nn.Module, basis: Tensor | None) -> None:
-    """Replaces the parameters that learn with values that are computed from coordinates in `basis`."""
+    """Replaces the trainable parameters with values computed from coordinates in `basis`."""
     parameters = trainable(activation)
     coordinates = Coordinates(parameters, basis)
     for name, parameter in parameters.items():
         path, _, attribute = name.rpartition(".")
         owner = activation.get_submodule(path)
-        # The buffer keeps the coefficient's key and shape, and a property in front of it gives the value.
-        # torch's `parametrize` works by such a subclass too, but renames the key.
+        # The buffer preserves the coefficient's state-dict key and shape, and a property of the same name returns the
+        # value. torch's `parametrize` also uses a subclass with a property, but it renames the key.
         delattr(owner, attribute)
         owner.register_buffer(attribute, torch.full_like(parameter, NO_VALUE))
         cls: type = type(owner)
@@ -109,9 +110,9 @@ def _with_coefficient(cls: type, name: str) -> type:
 
 
 def _link(activation: Any, *_: Any) -> None:
-    """Points the modules that have coefficients to the activation's coordinates, which are not their submodule.
+    """Gives each module that has coefficients a reference to the coordinates, without registering a submodule.
 
-    Each call does it again, because a replica of DataParallel is made with the original's pointers.
+    This is repeated before every call, because a DataParallel replica starts with the original's references.
     """
     if torch.compiler.is_compiling():
         return
@@ -126,12 +127,12 @@ def coordinates_of(activation: nn.Module) -> Coordinates | None:
 
 
 def trainable(activation: nn.Module) -> dict[str, nn.Parameter]:
-    """The parameters that learn, by name."""
+    """Returns the trainable parameters, by name."""
     return {name: parameter for name, parameter in activation.named_parameters() if parameter.requires_grad}
 
 
 def gathered(tensor: Tensor) -> Tensor:
-    """The whole tensor. If FSDP has sharded it, every process must call this."""
+    """Returns the full tensor. If FSDP has sharded it, every rank must call this function."""
     if not hasattr(tensor, "full_tensor"):
         return tensor
     sharded: Any = tensor

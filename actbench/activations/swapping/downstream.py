@@ -1,7 +1,7 @@
-"""Observes whether a block's second matrix gets the activation's output, or something else, such as its square.
+"""Checks that a block's down projection receives the activation's output unchanged, and not, say, its square.
 
-The activation's place gives known values t, and then -2 t. What reaches the matrix must be those values, or in a gated
-block their products with values that stay the same.
+The activation is replaced by a probe that returns known values t, and -2 t in a second pass. The down projection must
+receive those values or, in a gated block, their product with a tensor that is the same in both passes.
 """
 
 import contextlib
@@ -18,12 +18,12 @@ from actbench.activations.swapping.value import GateAndValue, NotAProduct
 from actbench.errors import BadInput, Problem
 
 PRODUCTS = {"linear", "matmul", "__matmul__", "mm", "addmm", "bmm", "baddbmm", "einsum"}
-FACTORS = (1.0, -2.0)  # which change no digit, even in 16 bits, but for the smallest numbers
+FACTORS = (1.0, -2.0)  # powers of two scale exactly, even in 16 bits, except for subnormals
 TOKENS = 3
 
 
 def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> None:
-    """Raises BadInput for a kind of block that changes its activation's output, if it can run one."""
+    """Raises BadInput if a block class modifies its activation's output. Skips blocks that cannot be run."""
     first_of_kind = {type(slot.parent): slot for slot in reversed(slots) if slot.width}
     for kind, slot in first_of_kind.items():
         is_changed = False
@@ -31,14 +31,14 @@ def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> No
             is_changed = _is_changed(slot, _caller(model, slot, sample))
         if is_changed:
             message = (
-                f"{kind.__name__} changes the output of {slot.name} before its second matrix gets it, as a square, a "
-                "factor or a norm does, so it would not compute the function that try trained"
+                f"{kind.__name__} changes the output of {slot.name} before the down projection (e.g. with a square, "
+                "a factor or a norm), so it would not compute the function that try trained"
             )
             raise BadInput(Problem(message, hint="remove that step, or keep it by naming the activations with where="))
 
 
 def check_products(model: nn.Module, slots: Sequence[Slot]) -> None:
-    """Raises BadInput for a kind of block that cannot give its new activation the value, if it runs on its own."""
+    """Raises BadInput if a block class does not multiply act(gate) by the value. Skips blocks that cannot be run."""
     first_of_kind = {type(slot.parent): slot for slot in reversed(slots) if isinstance(slot.get(), GateAndValue)}
     for kind, slot in first_of_kind.items():
         try:
@@ -46,12 +46,12 @@ def check_products(model: nn.Module, slots: Sequence[Slot]) -> None:
                 _caller(model, slot, None)()
         except NotAProduct as error:
             raise BadInput(f"{kind.__name__}: {error}") from None
-        except Exception:  # it may need further arguments, and then the model's first call tells
+        except Exception:  # it may need more arguments; the model's first call is checked anyway
             continue
 
 
 def _caller(model: nn.Module, slot: Slot, sample: Any) -> Callable[[], object]:
-    """Runs the model on the sample or, without one, the block alone."""
+    """Returns a function that runs the model on the sample or, if there is no sample, the block alone."""
     if sample is not None:
         return lambda: call(model, sample)
     block = slot.parent
@@ -74,7 +74,7 @@ def _is_changed(slot: Slot, run: Callable[[], object]) -> bool:
 
 
 class _Probe(TorchFunctionMode):
-    """Stands in for an activation, and keeps the inputs of later matrix products that have the size of its output."""
+    """Replaces an activation, and records the inputs of later matmuls that have the size of its output."""
 
     def __init__(self, factor: float):
         super().__init__()
@@ -104,6 +104,6 @@ class _Probe(TorchFunctionMode):
         if self.given.numel() and getattr(function, "__name__", "") in PRODUCTS:
             for operand in arguments:
                 is_like_it = isinstance(operand, Tensor) and operand.numel() == self.given.numel()
-                if is_like_it and not operand.requires_grad:  # gradients are off, so only a weight asks for one
+                if is_like_it and not operand.requires_grad:  # under no_grad, only weights require gradients
                     self.operands.append(operand.flatten().clone())
         return function(*arguments, **(options or {}))

@@ -1,4 +1,4 @@
-"""Shows the two lines that turn a function which `forward` calls inline into an attribute that can be replaced."""
+"""Suggests the two-line edit that turns an activation called inline in `forward` into a replaceable attribute."""
 
 import ast
 import contextlib
@@ -11,17 +11,17 @@ from torch import nn
 FUNCTIONS = {"relu", "relu6", "leaky_relu", "gelu", "silu", "mish", "elu", "selu", "celu", "hardswish"}
 LIBRARIES = {"F", "torch", "functional", "nn.functional", "torch.nn.functional"}
 POWERS = {"square", "pow"}
-AS_IT_IS = "If a later line squares or scales the result, move that into self.act too."
+LATER_LINES_HINT = "If a later line squares or scales the result, move that into self.act too."
 EXAMPLE = f"""A call such as F.gelu(x) cannot be replaced. Change two lines, so that self.act is the whole function:
   in __init__, add:  self.act = nn.GELU()
   in forward, write: x = self.act(x)
-{AS_IT_IS}"""
+{LATER_LINES_HINT}"""
 
 
 def lines_to_change(blocks: Iterable[nn.Module]) -> str:
-    """The advice for the first block whose source has a known function; an example if none has."""
+    """Returns the edit for the first block whose source calls a known activation, or else a generic example."""
     for cls in dict.fromkeys(type(block) for block in blocks):
-        with contextlib.suppress(OSError, TypeError, SyntaxError):  # it has no source
+        with contextlib.suppress(OSError, TypeError, SyntaxError):  # the source code is not available
             if advice := _advice(cls):
                 return advice
     return EXAMPLE
@@ -32,7 +32,7 @@ def _advice(cls: type[nn.Module]) -> str | None:
     for statement in ast.walk(ast.parse(textwrap.dedent("".join(lines)))):
         if not isinstance(statement, ast.Assign | ast.Return):
             continue
-        for node in ast.walk(statement):  # outer expressions come first, so a square is found with its ReLU
+        for node in ast.walk(statement):  # outer expressions come first, so relu(x) ** 2 is found as a whole
             argument = _input_of(node)
             if argument is None:
                 continue
@@ -43,13 +43,13 @@ def _advice(cls: type[nn.Module]) -> str | None:
             return (
                 f"{place} calls {function} inline. Change two lines, so that self.act is the whole function:\n"
                 f"  in {cls.__name__}.__init__, add:  self.act = lambda x: {function}\n"
-                f"  in {cls.__name__}.forward, write: {changed}\n{AS_IT_IS}"
+                f"  in {cls.__name__}.forward, write: {changed}\n{LATER_LINES_HINT}"
             )
     return None
 
 
 def _input_of(node: ast.AST) -> ast.expr | None:
-    """The h of an expression such as F.gelu(h), h.relu() ** 2 or F.relu(h).square(); None for any other."""
+    """Returns the input h of an expression such as F.gelu(h), h.relu() ** 2 or F.relu(h).square(); else None."""
     if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Pow):
         return _input_of(node.left)
     if not isinstance(node, ast.Call) or not isinstance(node.func, ast.Attribute):
@@ -66,7 +66,7 @@ def _input_of(node: ast.AST) -> ast.expr | None:
 
 
 class _NameInput(ast.NodeTransformer):
-    """Writes x in the place of one part of an expression."""
+    """Replaces one subexpression with the name x."""
 
     def __init__(self, part: ast.expr):
         self.part = part

@@ -1,4 +1,4 @@
-"""Runs anybody's model on a sample, and records its output and what its activations receive."""
+"""Runs a model on a sample batch, and records its output and the inputs of its activations."""
 
 import contextlib
 import inspect
@@ -13,17 +13,17 @@ from actbench.activations.context import seeded
 from actbench.activations.swapping.slots import Slot
 from actbench.errors import BadInput, Problem, first_line
 
-SAMPLE = 1 << 15  # values kept of each slot's inputs
-ASSUMED = 1 << 12  # values that stand in for them without a sample
+SAMPLE = 1 << 15  # number of input values recorded per activation
+ASSUMED = 1 << 12  # number of synthetic input values used if there is no sample
 MIN_ROWS = 16
-SAMPLE_HINT = "give what the model is called with: a tensor, a tuple of arguments, or a dict of them by name"
+SAMPLE_HINT = "pass the model's input: a tensor, a tuple of arguments, or a dict of keyword arguments"
 
 
 @dataclass(frozen=True)
 class Observation:
-    """`output` is the model's first output, if it has one in floating point. `inputs` are (R, F) in fp32, on the CPU.
+    """The model's first floating-point `output`, if any, and each slot's `inputs` as (R, F) in fp32 on the CPU.
 
-    A slot that the sample did not reach has no inputs. It is `bypassed` if the module that holds it did run.
+    A slot that was not called has no inputs. It is listed in `bypassed` if its parent module was called.
     """
 
     output: Tensor | None
@@ -33,7 +33,7 @@ class Observation:
 
 @contextlib.contextmanager
 def evaluating(model: nn.Module) -> Iterator[None]:
-    """Puts the model into evaluation mode. Afterwards, each module's mode and all random generators are as before."""
+    """Puts the model into evaluation mode, and restores each module's mode and all RNG states on exit."""
     modes = {module: module.training for module in model.modules()}
     accelerator = torch.accelerator.current_accelerator()
     kind = accelerator.type if accelerator else "cpu"
@@ -48,7 +48,7 @@ def evaluating(model: nn.Module) -> Iterator[None]:
 
 
 def observe(model: nn.Module, sample: Any, slots: Sequence[Slot]) -> Observation:
-    """Records what the slots receive on the sample. Raises BadInput if the model fails on it."""
+    """Records the slots' inputs on the sample. Raises BadInput if the model fails on the sample."""
     recorders = {slot: _Recorder(slot.get()) for slot in slots}
     called: set[nn.Module] = set()
     with contextlib.ExitStack() as undo:
@@ -68,7 +68,7 @@ def observe(model: nn.Module, sample: Any, slots: Sequence[Slot]) -> Observation
 
 
 def assumed_inputs(width: int) -> Tensor:
-    """Inputs (R, F) for a slot without a sample: Laplace's distribution, since those of trained models have tails."""
+    """Returns synthetic inputs (R, F). They are Laplace-distributed, as trained models have heavy-tailed inputs."""
     count = max(MIN_ROWS, ASSUMED // width) * width
     order = torch.randperm(count, generator=torch.Generator().manual_seed(0), device="cpu")
     quantiles = torch.distributions.Laplace(0.0, 2.0).icdf((order + 0.5) / count)
@@ -76,7 +76,7 @@ def assumed_inputs(width: int) -> Tensor:
 
 
 class _Recorder(nn.Module):
-    """Stands in for an activation, and keeps some rows of each input. A hook could not tell shared modules apart."""
+    """Wraps an activation and records some rows of each input. A hook could not distinguish a shared module's sites."""
 
     def __init__(self, function: Any):
         super().__init__()
@@ -93,7 +93,7 @@ class _Recorder(nn.Module):
 
 
 def _some_rows(rows: Tensor) -> Tensor:
-    """A copy of evenly spaced rows, and of those with the lowest and the highest value."""
+    """Returns a copy of evenly spaced rows, plus the rows that contain the minimum and the maximum."""
     count = max(MIN_ROWS, SAMPLE // rows.shape[1])
     spaced = torch.linspace(0, len(rows) - 1, min(count, len(rows)), dtype=torch.float32, device="cpu").long().tolist()
     extremes = int(rows.amin(1).argmin()), int(rows.amax(1).argmax())
@@ -120,7 +120,7 @@ def call(model: nn.Module, sample: Any) -> Any:
 
 
 def _is_one_argument(model: nn.Module, sample: Mapping[str, Any]) -> bool:
-    """Whether the model takes the dict as a whole, as a SentenceTransformer does: its one input has another name."""
+    """Whether the model takes the dict as a single argument, like a SentenceTransformer, rather than as keywords."""
     parameters = inspect.signature(model.forward).parameters
     named = [each for each in parameters.values() if each.kind is each.POSITIONAL_OR_KEYWORD]
     required = [each for each in named if each.default is each.empty]

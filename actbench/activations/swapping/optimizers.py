@@ -1,4 +1,4 @@
-"""Raises when an optimiser that was made before the swap goes on training without the new parameters."""
+"""Raises an error if an optimiser created before the swap keeps training without the new parameters."""
 
 import gc
 from collections.abc import Collection
@@ -10,22 +10,26 @@ from torch.optim import Optimizer
 from actbench.errors import BadInput, Problem
 
 MADE_BEFORE_SWAP = Problem(
-    "this optimiser was made before actbench.swap, so the parameters that the swap has added would never learn",
-    hint="make the optimiser after the swap, from actbench.parameter_groups(model, ...)",
+    "this optimiser was created before actbench.swap, so the new parameters would never be trained",
+    hint="create the optimiser after the swap, from actbench.parameter_groups(model, ...)",
 )
 
 
 def watch_optimizers(model: nn.Module, old_parameters: Collection[nn.Parameter]) -> None:
-    """An earlier optimiser may only be left over from an earlier training. So it is checked when it takes a step."""
+    """Checks existing optimisers when they take a step, not now, since they may be left over from earlier training."""
     old_ids = set(map(id, old_parameters))
     new = [parameter for parameter in model.parameters() if id(parameter) not in old_ids]
 
     def check(optimizer: Optimizer, args: Any, kwargs: Any) -> None:
-        learning = {id(parameter) for parameter in new if parameter.grad is not None}
-        if learning and not learning <= _held_by(optimizer) and not learning <= _held_by(*_all_optimizers()):
+        with_gradients = {id(parameter) for parameter in new if parameter.grad is not None}
+        if (
+            with_gradients
+            and not with_gradients <= _held_by(optimizer)
+            and not with_gradients <= _held_by(*_all_optimizers())
+        ):
             raise BadInput(MADE_BEFORE_SWAP)
-        if learning:
-            new.clear()  # once is enough
+        if with_gradients:
+            new.clear()  # one successful check is enough
 
     for optimizer in _all_optimizers() if new else ():
         if _held_by(optimizer) & old_ids:
@@ -33,7 +37,7 @@ def watch_optimizers(model: nn.Module, old_parameters: Collection[nn.Parameter])
 
 
 def _all_optimizers() -> list[Optimizer]:
-    """torch keeps no list of them. Wrappers such as accelerate's are left out, since the wrapped one is found too."""
+    """Finds all optimisers through the garbage collector. Skips wrappers like accelerate's, but not what they wrap."""
     return [each for each in gc.get_objects() if issubclass(type(each), Optimizer) and "param_groups" in vars(each)]
 
 

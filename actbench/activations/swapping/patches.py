@@ -1,8 +1,8 @@
-"""Makes transformers and peft load a swapped model as it was saved, or fail.
+"""Makes transformers and peft either load a swapped model correctly or fail.
 
-Their configs cannot describe a swapped activation, and both libraries skip tensors that they do not expect. So saving
-puts a sentence into a key of the config that they validate: a program without actbench fails, and shows the sentence.
-Neither library has a hook for saving or loading, so `import actbench` has some of their public methods wrapped.
+Their configs cannot describe a swapped activation, and both libraries skip unexpected tensors. Saving therefore writes
+an explanatory sentence into a config key that they validate, so that a program without actbench fails and shows it.
+Neither library has a hook for saving or loading, so `import actbench` wraps some of their public methods.
 """
 
 import copy
@@ -24,7 +24,7 @@ from actbench.activations.swapping.restoring import NEEDS_RESTORE, block_until_r
 from actbench.errors import BadInput, Problem
 
 WEIGHTS_FILE = "transformers_weights"  # the key of config.json that every architecture validates before it loads
-NOTE_FILE = "swapped_activations.txt"  # it outlasts a config.json that is written again
+NOTE_FILE = "swapped_activations.txt"  # marks the folder even if config.json is overwritten
 ADAPTER_MARK = " (this adapter has swapped activations: load it into actbench.restore(base_model, FOLDER))"
 
 Method = Callable[..., Any]
@@ -33,14 +33,14 @@ Keywords = dict[str, Any]
 
 
 def patch_transformers(modeling_utils: Any) -> None:
-    """Is called once both actbench and `transformers.modeling_utils` are imported."""
+    """Wraps saving and loading. Called once both actbench and `transformers.modeling_utils` are imported."""
     wrap_function_wrapper(modeling_utils, "PreTrainedModel.save_pretrained", _save_model)
     wrap_function_wrapper(modeling_utils, "PreTrainedModel.from_pretrained", _load_model)
     wrap_function_wrapper(modeling_utils, "PreTrainedModel.load_adapter", _load_adapter)
 
 
 def patch_peft(peft: Any) -> None:
-    """Is called once both actbench and peft are imported."""
+    """Wraps saving, loading and adding adapters. Called once both actbench and peft are imported."""
     wrap_function_wrapper(peft.PeftModel, "save_pretrained", _save_adapters)
     wrap_function_wrapper(peft.PeftModel, "add_adapter", _add_adapter)
     wrap_function_wrapper(peft.config.PeftConfigMixin, "from_json_file", _read_adapter_config)
@@ -53,7 +53,7 @@ def _save_model(save: Method, model: Any, args: Arguments, kwargs: Keywords) -> 
         return save(*args, **kwargs)
     given = inspect.signature(save).bind(*args, **kwargs).arguments
     if given.get("push_to_hub"):
-        message = "would upload the config before it says that activations were swapped"
+        message = "would upload the config before it is marked as having swapped activations"
         raise BadInput(Problem(message, key="push_to_hub", hint="call model.push_to_hub instead"))
     result = save(*args, **kwargs)
     if not given.get("is_main_process", True):
@@ -76,7 +76,7 @@ def _load_model(load: Method, _: type, args: Arguments, kwargs: Keywords) -> Any
     is_marked = False
     try:
         model, report = load(*args, **with_report)
-    except ValueError as error:  # it comes before any weight is read
+    except ValueError as error:  # raised before any weight is read
         is_marked = NEEDS_RESTORE in str(error)
         if not is_marked:
             raise
@@ -84,14 +84,14 @@ def _load_model(load: Method, _: type, args: Arguments, kwargs: Keywords) -> Any
         model, report = load(*args, **_without_mark(with_report))
     elif any(key.endswith(RECORD) for key in report["unexpected_keys"]):  # the config may have been replaced
         is_marked = Path(model.name_or_path, NOTE_FILE).is_file()
-    if is_marked and not _has_swapped_activations(model):  # its constructor may swap
+    if is_marked and not _has_swapped_activations(model):  # the model's constructor may have swapped
         block_until_restored(model, of_adapter=False)
     _check_coefficients(model, report["missing_keys"])
     return (model, report) if kwargs.get("output_loading_info") else model
 
 
 def _without_mark(kwargs: Keywords) -> Keywords:
-    """The arguments of `from_pretrained` that override the mark. An Auto class passes the config that it has read."""
+    """Returns `from_pretrained` arguments that override the marker. An Auto class passes in the config it has read."""
     if not hasattr(kwargs.get("config"), WEIGHTS_FILE):
         return {**kwargs, WEIGHTS_FILE: None}
     config = copy.deepcopy(kwargs["config"])
@@ -106,12 +106,12 @@ def _check_coefficients(model: nn.Module, missing_keys: Collection[str]) -> None
             continue
         if any(key.startswith(f"{name}.") and not key.endswith(RECORD) for key in missing_keys):
             message = f"the checkpoint lacks the coefficients of {name}, so they would be uninitialised"
-            hint = "put the activation in after from_pretrained, not in the model's constructor"
+            hint = "swap the activation after from_pretrained, not in the model's constructor"
             raise BadInput(Problem(message, hint=hint))
 
 
 def _load_adapter(load: Method, model: Any, args: Arguments, kwargs: Keywords) -> Any:
-    """transformers loads an adapter without `load_state_dict`, whose hook would build the activations."""
+    """Wraps `load_adapter`, which bypasses `load_state_dict` and thus the hook that would build the activations."""
     report = load(*args, **kwargs)
     was_skipped = any(key.endswith(RECORD) for key in getattr(report, "unexpected_keys", ()))
     newest = list(model.peft_config)[-1]
@@ -154,7 +154,7 @@ def _inject_adapter(inject: Method, tuner: Any, args: Arguments, kwargs: Keyword
     result = inject(*args, **kwargs)
     given = inspect.signature(inject).bind(*args, **kwargs).arguments
     adapter = given["adapter_name"]
-    adopt_activations(given["model"], adapter, learns=not tuner.peft_config[adapter].inference_mode)
+    adopt_activations(given["model"], adapter, is_trainable=not tuner.peft_config[adapter].inference_mode)
     return result
 
 
@@ -164,7 +164,7 @@ def _has_swapped_activations(model: nn.Module) -> bool:
 
 @contextmanager
 def _edited(path: Path) -> Iterator[dict[str, Any]]:
-    """Yields a JSON file's object, and writes it back. A file that another rank is yet to write is left to it."""
+    """Yields a JSON file's contents and writes them back on exit. Skips a file that another rank has yet to write."""
     content = None
     with suppress(FileNotFoundError, json.JSONDecodeError):
         content = json.loads(path.read_text(encoding="utf-8"))

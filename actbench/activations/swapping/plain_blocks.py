@@ -1,7 +1,8 @@
-"""Turns gated blocks into the plain ones in which `try` trains a function of one input, and builds those again.
+"""Converts gated blocks into the ungated ("plain") blocks in which `try` trains a single-input activation.
 
-A plain block is an nn.Sequential of up, activation and down. Its model's config cannot describe it, so `restore` builds
-it from the saved tensors. Shapes: D the model's width, F the gated block's. The plain block's width is 1.5 F.
+An ungated block is nn.Sequential(up, activation, down). The model's config cannot describe it, so `restore` rebuilds it
+from the saved tensors. D is the model's width and F the gated block's inner width. The ungated block has the inner
+width 1.5 F, and therefore the same number of weights.
 """
 
 import contextlib
@@ -16,14 +17,14 @@ from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.slots import Slot, all_slots, matrix_of, slot_at, undone_on_error
 from actbench.errors import BadInput, Problem
 
-UP, ACTIVATION, DOWN = "0", "1", "2"  # the names of a plain block's parts
-TOKENS = 16  # on which a block is observed: enough for a dropout to show
+UP, ACTIVATION, DOWN = "0", "1", "2"  # the submodule names in an ungated block
+TOKENS = 16  # tokens in the test input: enough to detect dropout
 BY_HAND = "build it as nn.Sequential(up, nn.GELU(), down), 1.5 times as wide, and leave out plain_blocks"
 
 
 @contextlib.contextmanager
 def made_plain(model: nn.Module, where: str | Sequence[str] | None) -> Iterator[list[str]]:
-    """Replaces the chosen gated blocks, and yields `where` for the changed model. An error in the body undoes that."""
+    """Converts the selected gated blocks, and yields `where` for the converted model. Reverts on an exception."""
     with evaluating(model), torch.inference_mode(False), torch.no_grad():
         chosen = choose(model, all_slots(model), where)
         blocks = {_block_name(slot): _from_gated(slot) for slot in chosen if slot.is_gated}
@@ -35,7 +36,7 @@ def made_plain(model: nn.Module, where: str | Sequence[str] | None) -> Iterator[
 def plain_as_saved(
     model: nn.Module, state: Mapping[str, Tensor], activations: Sequence[str]
 ) -> contextlib.AbstractContextManager[None]:
-    """Puts each plain block of the state in the place of the model's gated one. An error in the body undoes that.
+    """Replaces the model's gated blocks with the ungated blocks saved in `state`. Reverts on an exception.
 
     `activations` are the prefixes of the swapped activations' keys, as in "layers.0.mlp.1.".
     """
@@ -45,7 +46,7 @@ def plain_as_saved(
     for activation in activations:
         saved_at, _, part = activation.removesuffix(".").rpartition(".")
         # The model may have gained or lost a head, and with it a prefix such as "model.".
-        places = [slot for slot in gated if _is_one_place(_block_name(slot), saved_at)]
+        places = [slot for slot in gated if _is_same_module(_block_name(slot), saved_at)]
         keys = [key for key in state if key.startswith(f"{saved_at}.") and not key.startswith(activation)]
         weights = {key.removeprefix(f"{saved_at}.") for key in keys} - {f"{UP}.bias", f"{DOWN}.bias"}
         if part == ACTIVATION and len(places) == 1 and weights == {f"{UP}.weight", f"{DOWN}.weight"}:
@@ -59,7 +60,7 @@ def _block_name(slot: Slot) -> str:
     return slot.name.rpartition(".")[0]
 
 
-def _is_one_place(first: str, second: str) -> bool:
+def _is_same_module(first: str, second: str) -> bool:
     return f".{first}".endswith(f".{second}") or f".{second}".endswith(f".{first}")
 
 
@@ -73,9 +74,9 @@ def _installed(model: nn.Module, blocks: Mapping[str, nn.Module]) -> Iterator[No
 
 
 def _from_gated(slot: Slot) -> nn.Sequential:
-    """A plain block with the gated one's initial values, rearranged.
+    """Returns an ungated block whose weights are the gated block's initial weights, rearranged.
 
-    So it starts as the model's own initialisation has it, with the model's seed, and draws no random number.
+    This preserves the model's own initialisation scheme and seed, and consumes no random numbers.
     """
     *ups, down = _layers(slot)
     rows = torch.cat([_weight(up) for up in ups])  # (2 F, D)
@@ -90,7 +91,7 @@ def _from_gated(slot: Slot) -> nn.Sequential:
 
 
 def _plain_block(tensors: Mapping[str, Tensor]) -> nn.Sequential:
-    """The block with these weights and biases. Its activation is only there to be replaced."""
+    """Returns an ungated block with these weights and biases. Its activation is a placeholder."""
 
     def linear(name: str) -> nn.Linear:
         outputs, inputs = tensors[f"{name}.weight"].shape
@@ -102,21 +103,22 @@ def _plain_block(tensors: Mapping[str, Tensor]) -> nn.Sequential:
 
 
 def _layers(slot: Slot) -> list[nn.Module]:
-    """The gated block's linear layers, the one that leads back last. Raises BadInput if it is more than those."""
+    """Returns the gated block's linear layers, the down projection last. Raises BadInput if it has other parts."""
     block, name = slot.parent, _block_name(slot)
     layers = [part for part in block.children() if matrix_of(part)]
     others = [part for part in block.children() if part not in layers and part is not slot.get()]
-    has_other_parts = any(list(part.parameters()) or getattr(part, "p", 0) for part in others)  # p is a dropout's rate
-    is_dense_cpu_tensor = all(dict(layer.named_parameters()).keys() - {"bias"} == {"weight"} for layer in layers)
-    if name and layers and is_dense_cpu_tensor and not has_other_parts and not list(block.parameters(recurse=False)):
-        with contextlib.suppress(Exception):  # it may need further arguments
+    # P is a dropout probability.
+    has_other_parts = any(list(part.parameters()) or getattr(part, "p", 0) for part in others)
+    has_simple_layers = all(dict(layer.named_parameters()).keys() - {"bias"} == {"weight"} for layer in layers)
+    if name and layers and has_simple_layers and not has_other_parts and not list(block.parameters(recurse=False)):
+        with contextlib.suppress(Exception):  # it may need more arguments
             return _observed(slot, layers)
-    message = f"{name or 'the model'} is more than a gate, a value and a way back, or cannot be called on its own"
+    message = f"{name or 'the model'} has more than gate, up and down projections, or cannot be called on its own"
     raise BadInput(Problem(message, key="plain_blocks", hint=BY_HAND))
 
 
 def _observed(slot: Slot, layers: Sequence[nn.Module]) -> list[nn.Module]:
-    """The layers in the order of their calls. Raises unless the block is down(act(gate(x)) * up(x)) in training."""
+    """Returns the layers in call order. Raises unless the block computes down(act(gate(x)) * up(x)) in training."""
     calls: dict[nn.Module, tuple[Tensor, Tensor]] = {}
 
     def note(layer: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> None:
@@ -141,6 +143,6 @@ def _observed(slot: Slot, layers: Sequence[nn.Module]) -> list[nn.Module]:
 
 
 def _weight(layer: nn.Module) -> Tensor:
-    """(outputs, inputs), however the layer stores it."""
+    """Returns the layer's weight as (outputs, inputs), transposing it if necessary."""
     weight, matrix = layer.get_parameter("weight").detach(), matrix_of(layer)
     return weight if matrix and weight.shape == (matrix.outputs, matrix.inputs) else weight.T

@@ -1,4 +1,4 @@
-"""Gives an activation the same start in all processes of a distributed job, whose samples may differ."""
+"""Gives an activation the same initial state on all ranks of a distributed job, even if their samples differ."""
 
 import hashlib
 import os
@@ -14,37 +14,37 @@ from actbench.activations.swapping.state import set_record
 from actbench.errors import BadInput, Problem
 
 CHUNK = 1 << 22  # characters; torch's store takes at most 8 MB at once
-DIFFERENT_STARTS = (
-    "the ranks gave actbench.swap different samples or weights, so all take the start of the rank that was first: "
-    "give each the same sample for a run that can be repeated"
+DIFFERENT_INITIALISATIONS = (
+    "the ranks passed different samples or weights to actbench.swap, so all use the initialisation of the rank that "
+    "swapped first: pass the same sample on every rank for a reproducible run"
 )
 NO_GROUP_YET = Problem(
-    "the ranks have no process group yet, so each would start its activations from its own sample",
-    hint="swap after torch.distributed.init_process_group, or after making the TrainingArguments",
+    "the ranks have no process group yet, so each would initialise its activations from its own sample",
+    hint="swap after torch.distributed.init_process_group, or after creating the TrainingArguments",
 )
 
-_SWAPS: Counter[str] = Counter()  # how often this process has put each function into each slot
+_SWAPS: Counter[str] = Counter()  # how often this process has swapped each function into each slot
 
 
 def is_distributed() -> bool:
-    """Whether this process is in a group with others."""
+    """Whether this process belongs to a process group with more than one rank."""
     return distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1
 
 
 def check_unwrapped(model: nn.Module) -> None:
-    """Raises BadInput if DDP or FSDP has the model. New coefficients would learn apart on each rank."""
+    """Raises BadInput if DDP or FSDP already wraps the model, since new coefficients would not be synchronised."""
     is_replicated = any(isinstance(module, nn.parallel.DistributedDataParallel) for module in model.modules())
     is_sharded = any(hasattr(module, "unshard") for module in model.modules())
     if is_replicated or is_sharded:
-        message = "DDP and fully_shard synchronise only the parameters that they found, so the ranks would drift apart"
+        message = "DDP and fully_shard synchronise only existing parameters, so the new ones would differ between ranks"
         raise BadInput(Problem(message, hint="swap before you wrap or shard the model"))
 
 
-def share_start(activation: Activation, record: SwapRecord) -> None:
-    """Loads into a new activation the state of the first rank that has built it.
+def share_initial_state(activation: Activation, record: SwapRecord) -> None:
+    """Loads into a new activation the state from the first rank that built it.
 
-    That goes through the group's store, so that no rank waits for another to swap. A broadcast would hang a program in
-    which one rank alone swaps, or each has other layers.
+    The state is passed through the process group's store, so that no rank waits for another to swap. A broadcast would
+    hang if only one rank swaps, or if the ranks hold different layers.
     """
     if not is_distributed():
         if os.environ.get("WORLD_SIZE", "1") != "1":
@@ -53,14 +53,14 @@ def share_start(activation: Activation, record: SwapRecord) -> None:
     key = f"actbench.swap/{record.slot}/{record.function()}/{record.width}"
     _SWAPS[key] += 1
     ours = safetensors.torch.save({name: value.contiguous().clone() for name, value in activation.state_dict().items()})
-    first = _first_offer(f"{key}/{_SWAPS[key]}", ours)
+    first = _first_published(f"{key}/{_SWAPS[key]}", ours)
     if first != ours:
-        warnings.warn(DIFFERENT_STARTS, stacklevel=1)
+        warnings.warn(DIFFERENT_INITIALISATIONS, stacklevel=1)
         activation.load_state_dict(safetensors.torch.load(first))
 
 
-def _first_offer(key: str, ours: bytes) -> bytes:
-    """Offers our bytes under the key, and returns those of the rank that did so first."""
+def _first_published(key: str, ours: bytes) -> bytes:
+    """Publishes `ours` under the key unless another rank was first. Returns the bytes of the first rank."""
     assert distributed.group.WORLD is not None
     store = distributed.group.WORLD.get_group_store()
     text = ours.hex()
@@ -77,7 +77,7 @@ def _first_offer(key: str, ours: bytes) -> bytes:
 
 
 def follow_buffers(model: nn.Module) -> None:
-    """Gives each RAF the range that belongs to its buffers, which DDP overwrites with those of rank 0."""
+    """Reloads each fitted RAF's range from its record buffer, which DDP overwrites with the buffer of rank 0."""
     for name, module in model.named_modules():
         record = record_of(module)
         if record and record.fitted:

@@ -1,6 +1,6 @@
-"""Makes a swapped activation keep only its input for the backward pass, which computes the rest again.
+"""Activation checkpointing for a swapped activation: saves only its input, and recomputes the rest in backward.
 
-Uncompiled, autograd keeps every intermediate result of a formula: for a RAF, 57 bytes an element.
+In eager mode, autograd would save every intermediate result of the formula: 57 bytes per element for a RAF.
 """
 
 import functools
@@ -14,13 +14,13 @@ from torch.utils.checkpoint import checkpoint
 from actbench.activations.base import Activation
 from actbench.activations.swapping.coordinates import Coordinates
 
-# Elements that are computed at once, which bounds the memory of the backward pass itself.
+# Elements per chunk. Chunking bounds the memory of the backward pass itself.
 CPU_CHUNK = 1 << 19  # for a RAF on 1,024 x 3,072 inputs, about twice as fast as all at once
 GPU_CHUNK = 1 << 24  # each chunk launches all the kernels again
 
 
 def recompute_in_backward(activation: Activation) -> None:
-    """Changes a built-in activation that has coordinates. A user's own may not give the same result twice."""
+    """Enables recomputation. Only for built-in activations with coordinates: custom code may not be repeatable."""
     cls: type = type(activation)
     activation.__class__ = _recomputing(cls)
 
@@ -43,7 +43,7 @@ class _Recomputing(Activation):
 
         function = _snapshot(self, coefficients)._in_fp32
         chunk_size = CPU_CHUNK if x.is_cpu else GPU_CHUNK
-        can_split = type(x) is Tensor and not x.is_nested and not self.draws  # one draw serves the whole input
+        can_split = type(x) is Tensor and not x.is_nested and not self.draws  # one random sample covers the whole input
         if not can_split or x.numel() <= chunk_size:
             return checkpoint(function, *inputs, use_reentrant=False, preserve_rng_state=self.draws)
         width = x.shape[-1]
@@ -58,9 +58,9 @@ def _is_transformed(tensor: Tensor) -> bool:
 
 
 def _snapshot(module: nn.Module, coefficients: Mapping[str, Tensor]) -> Any:
-    """A shallow copy of the module, with these coefficients and its present mode.
+    """Returns a shallow copy of the module with these coefficients and its current training mode.
 
-    By the time of the backward pass, the module itself may have others: `functional_call` takes its parameters back.
+    The module itself may have changed by the backward pass: `functional_call`, for example, restores its parameters.
     """
     snapshot = object.__new__(type(module))  # FSDP's subclasses do not support `copy`
     vars(snapshot).update(vars(module), swap_source=lambda: coefficients)

@@ -1,7 +1,7 @@
-"""Says how a swapped activation was built, in a form that a state dict can carry.
+"""Describes how a swapped activation was built, in a form that can be stored in a state dict.
 
-A tensor is all that safetensors, adapters and distributed checkpoints have in common. Programs average, scale, cast and
-quantise every tensor of a state dict, and none of that changes a sign. So each bit of the record is saved as -1 or 1.
+The record is a tensor, because safetensors files, adapters and distributed checkpoints all support tensors. Each bit is
+stored as -1 or 1, because signs survive when a program averages, scales, casts or quantises a whole state dict.
 """
 
 import json
@@ -20,15 +20,15 @@ from actbench.activations.options import create_with
 from actbench.activations.registry import is_import_path, plain_name, source_file
 from actbench.errors import BadInput, Problem
 
-# A model without the activation has no use for this key, so torch and transformers show it to whoever loads one.
+# A model without the activation does not expect this key, so torch and transformers show it to the user on loading.
 RECORD = "swapped_activation_needs_actbench_restore"
-RANGE_BYTES = 64  # are kept free for a fitted range, so that the tensor's shape does not depend on the sample
+RANGE_BYTES = 64  # reserved for a fitted range, so that the tensor's shape does not depend on the sample
 
 
 class SwapRecord(BaseModel):
-    """How an activation was built. `fitted` are the options that the fit of a RAF has added to the user's."""
+    """How an activation was built. `fitted` holds the options that fitting a RAF added to the user's `options`."""
 
-    model_config = ConfigDict(ser_json_inf_nan="constants")  # or an option such as cap=inf would be saved as null
+    model_config = ConfigDict(ser_json_inf_nan="constants")  # otherwise an option such as cap=inf is saved as null
 
     slot: str
     name: str
@@ -38,10 +38,10 @@ class SwapRecord(BaseModel):
     # These are saved only where they differ from their defaults, so that earlier releases' tensors keep their shapes.
     from_scratch: bool = False
     scale: Scale = UNSCALED
-    takes_value: bool = False  # it is gated, and more than a function of the gate times the value
+    takes_value: bool = False  # gated, and not of the form f(gate) * value
 
     def build(self) -> Activation:
-        """A new activation on the CPU. Raises BadInput as `create` does."""
+        """Returns a new activation on the CPU. Raises BadInput for an unknown name or invalid options."""
         if plain_name(self.name) != self.name:  # a plug-in's "PolyNorm" is not the built-in poly_norm
             raise BadInput(Problem(f"unknown activation '{self.name}'", hint="install the plug-in that provides it"))
         with fp32_by_default():
@@ -53,7 +53,7 @@ class SwapRecord(BaseModel):
         return activation
 
     def function(self) -> str:
-        """What must be the same for a state dict to fit. A user's file may have moved."""
+        """Returns the name and options that must match for a state dict to load. Omits the path of a user's file."""
         options = {**self.options, **self.fitted}
         if self.fitted:
             del options["numerator"], options["denominator"], options["range"]
@@ -61,17 +61,17 @@ class SwapRecord(BaseModel):
         return f"{self.name.rpartition(':')[2]} {json.dumps(options, sort_keys=True)}".removesuffix(" {}")
 
     def code(self) -> str | None:
-        """What names the code that `build` would run, as text; None if it runs only what is installed."""
+        """Describes the user code that `build` would run; None if it runs only built-in or plug-in activations."""
         options = json.dumps({**self.options, **self.fitted})
         if source_file(self.name) or is_import_path(self.name) or ".py:" in options:
             return f"{self.name} {options}".removesuffix(" {}")
         return None
 
     def as_tensor(self) -> Tensor:
-        """The record as signs (N,), on the CPU."""
+        """Encodes the record as a CPU tensor (N,) of -1 and 1."""
         record, length = self.model_copy(deep=True), 0
         if record.fitted:
-            for key in ("numerator", "denominator"):  # their values have keys of their own, and differ between runs
+            for key in ("numerator", "denominator"):  # stored under their own keys, and different in each run
                 record.fitted[key] = [0] * len(record.fitted[key])
             without_range = record.model_dump_json(exclude={"fitted": {"range"}}, exclude_defaults=True)
             length = len(without_range.encode()) + RANGE_BYTES
@@ -81,7 +81,7 @@ class SwapRecord(BaseModel):
 
 
 def read_record(tensor: Tensor, where: str) -> SwapRecord:
-    """The record that a state dict has under the key `where`. Raises BadInput if it is damaged."""
+    """Decodes a record tensor. Raises BadInput, naming the state-dict key `where`, if it is corrupted."""
     values = tensor.detach().float().cpu().numpy()
     with suppress(ValueError):
         if values.min() > 0:  # earlier releases saved the bytes themselves
@@ -94,12 +94,12 @@ def read_record(tensor: Tensor, where: str) -> SwapRecord:
 
 def record_of(module: object) -> SwapRecord | None:
     """The record of a swapped activation; None for any other module or function."""
-    return getattr(module, "__dict__", {}).get("swap_record")  # a wrapper would pass `getattr` on to what it holds
+    return getattr(module, "__dict__", {}).get("swap_record")  # `getattr` would also find the record through a wrapper
 
 
 @contextmanager
 def fp32_by_default() -> Iterator[None]:
-    """Makes new tensors fp32, also where the user's program has another default."""
+    """Sets the default dtype to fp32 inside the context, whatever the user's program has set."""
     default = torch.get_default_dtype()
     torch.set_default_dtype(torch.float32)
     try:

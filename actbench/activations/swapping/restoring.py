@@ -1,4 +1,4 @@
-"""Builds a saved model's swapped activations again, in a model that has the original ones."""
+"""Rebuilds a saved model's swapped activations in a model that still has the original activations."""
 
 import contextlib
 from collections.abc import Iterator, Mapping
@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from actbench.activations.base import Activation
 from actbench.activations.distance import relative_error
-from actbench.activations.swapping.adapters import active_adapter, end_loans, is_of_adapter, lend
+from actbench.activations.swapping.adapters import active_adapter, is_of_adapter, move_into_adapter, record_displaced
 from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.plain_blocks import plain_as_saved
@@ -22,13 +22,13 @@ from actbench.errors import BadInput, Problem
 from actbench.files import user_path
 
 LOAD_WEIGHTS = "after restore, load its weights with load_state_dict or safetensors.torch.load_model"
-OTHER_WEIGHTS = 0.2  # a relative error that no cast explains
+OTHER_WEIGHTS = 0.2  # a relative error too large to come from a dtype cast
 NEEDS_RESTORE = "use actbench.restore(from_pretrained(FOLDER), FOLDER), because the activations were swapped"
 SEVERAL_ADAPTERS = Problem(
     "the model has several adapters, so it is unclear which one the activations are for",
-    hint="restore the first adapter into the base model; load_adapter then brings the others' activations",
+    hint="restore the first adapter into the base model; load_adapter then loads the others' activations",
 )
-BLOCKS = "swap_blocks"  # a module's hooks that raise until `restore`, by whether it is an adapter that is missing
+BLOCKS = "swap_blocks"  # attribute with the hooks that raise until `restore`, keyed by `of_adapter`
 
 
 def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_code: bool) -> None:
@@ -52,24 +52,24 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
                 if not trust_code:
                     refuse_code(record, "pass trust_code=True")
                 slot = _find_slot(slots, record, prefix.removesuffix("."))
-                if is_folder and not of_adapter and not activations:  # peft loads an adapter's matrices later
+                if is_folder and not of_adapter and not activations:  # peft loads an adapter's weights later
                     _check_matrices(slot, state, prefix)
                 activations[slot] = rebuild(record, state, prefix)
                 if of_adapter and not PEFT_COPY.search(slot.name):
-                    lend(activations[slot], slot)
+                    record_displaced(activations[slot], slot)
         with undone_on_error(model, activations):
             for slot, activation in activations.items():
                 install(model, slot, activation)
     watch(model, list(activations))
     if adapter := active_adapter(model):
-        end_loans(model, adapter)
+        move_into_adapter(model, adapter)
     for module in model.modules():
         if of_adapter in vars(module).get(BLOCKS, {}):
             vars(module)[BLOCKS].pop(of_adapter).remove()
 
 
 def block_until_restored(model: nn.Module, of_adapter: bool) -> None:
-    """Makes a model that was loaded without its swapped activations raise, whichever of its layers is called."""
+    """Makes every layer raise when it is called, in a model that was loaded without its swapped activations."""
     for module in model.modules():
         if list(module.children()) and any(weight.ndim > 1 for weight in module.parameters()):
             blocks = vars(module).setdefault(BLOCKS, {})
@@ -78,7 +78,7 @@ def block_until_restored(model: nn.Module, of_adapter: bool) -> None:
 
 
 def check_restored(model: nn.Module, *_: Any) -> None:
-    """Raises BadInput if the model still waits for `restore`."""
+    """Raises BadInput if the model still needs `restore`."""
     if vars(model).get(BLOCKS):
         message = "the model was saved with swapped activations, and loaded without them"
         raise BadInput(Problem(message, hint="call actbench.restore(model, FOLDER) first"))
@@ -88,14 +88,14 @@ def _nothing_to_restore(saved: str | Path | Mapping[str, Tensor]) -> BadInput:
     hint = "save the model or its adapter after actbench.swap"
     if not isinstance(saved, Mapping):
         return BadInput(Problem("it holds no swapped activation", str(saved), hint=hint))
-    for key, value in saved.items():  # a training's checkpoint has the state dict beside the optimiser's
+    for key, value in saved.items():  # a training checkpoint nests the model's state dict
         if isinstance(value, Mapping) and any(str(inner).endswith(RECORD) for inner in value):
             hint = f"give the state dict that is inside it: checkpoint[{key!r}]"
     return BadInput(Problem("it holds no swapped activation", hint=hint))
 
 
 def _check_matrices(slot: Slot, state: Mapping[str, Tensor], prefix: str) -> None:
-    """Raises BadInput if the slot's block has other matrices than the folder, as one built after the loading has."""
+    """Raises BadInput if the block's weights differ from the saved ones, e.g. if it was built after loading."""
     saved_at = prefix.removesuffix(f"{slot.attribute}.")
     for name, weight in slot.parent.named_parameters():
         is_readable = type(weight) is nn.Parameter and weight.is_floating_point() and not weight.is_meta
@@ -104,13 +104,13 @@ def _check_matrices(slot: Slot, state: Mapping[str, Tensor], prefix: str) -> Non
         saved = state[saved_at + name]
         if saved.shape == weight.shape and relative_error(weight.detach().cpu().float(), saved.float()) > OTHER_WEIGHTS:
             hint = "load the weights too: actbench.restore(model, state).load_state_dict(state)"
-            raise BadInput(Problem(f"{saved_at}{name} is not the saved matrix", hint=hint))
+            raise BadInput(Problem(f"{saved_at}{name} differs from the saved weights", hint=hint))
         return
 
 
 def _find_slot(slots: list[Slot], record: SwapRecord, key: str) -> Slot:
-    """The slot that a record is for. The model may have gained or lost a head, and with it a prefix such as "bert."."""
-    names = [key, record.slot]  # transformers saves some models under other names than they have in memory
+    """Returns the slot that a record belongs to. Allows for an added or removed head and its prefix, like "bert."."""
+    names = [key, record.slot]  # transformers renames the keys of some models when saving
     names += [PEFT_COPY.sub("", name).replace(".base_layer", "") for name in names]  # LoRA wraps stacked experts
     for name in names:
         for matches in (
@@ -120,12 +120,12 @@ def _find_slot(slots: list[Slot], record: SwapRecord, key: str) -> Slot:
         ):
             if len(matches) == 1:
                 return matches[0]
-    hint = f"build it as the saved one was built; {LOAD_WEIGHTS}"
+    hint = f"build it with the saved model's architecture; {LOAD_WEIGHTS}"
     raise BadInput(Problem(f"the model has no activation at {record.slot}", hint=hint))
 
 
 class _Files(Mapping[str, Tensor]):
-    """The tensors in a .safetensors file, or in a folder that `save_pretrained` wrote. Each is read when it is used."""
+    """The tensors in a .safetensors file or in a `save_pretrained` folder, read on demand."""
 
     def __init__(self, path: Path, open_files: contextlib.ExitStack):
         files = [path]
@@ -133,7 +133,7 @@ class _Files(Mapping[str, Tensor]):
             files = list(path.glob("model.safetensors")) or sorted(path.glob("*.safetensors"))
         hint = "give a folder that save_pretrained wrote, a .safetensors file, or a state dict"
         if not files or not path.exists():
-            raise BadInput(Problem("no .safetensors file is there", str(path), hint=hint))
+            raise BadInput(Problem("no .safetensors file found", str(path), hint=hint))
         self._file_of: dict[str, Any] = {}
         for file in files:
             try:

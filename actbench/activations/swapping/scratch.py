@@ -1,7 +1,7 @@
-"""What a training from scratch needs to get the activation that `try` has trained, and the lines that ask for it.
+"""Sets up an activation for training from scratch in the same way as `try`, and writes the Python lines that do so.
 
-`try` gives a function of one input a plain block, and a gated function a gated one. A swap can make a gated block
-plain (plain_blocks.py), but it gives no block a gate.
+`try` trains a single-input activation in ungated blocks, and a gated activation in gated blocks. A swap can convert
+gated blocks into ungated ones (plain_blocks.py), but not the reverse.
 """
 
 import json
@@ -20,14 +20,16 @@ from actbench.errors import BadInput, Problem
 
 PLAIN = "down(act(up(x)))"
 GATED = "down(act(gate(x)) * up(x))"
-GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
+# The function applied to the gate.
+GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}
 
 
 def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | None = None) -> list[str]:
-    """The lines of Python that train an activation in a user's new `model`, at the rate `lr`, as `try` has trained it.
+    """Returns Python lines that train an activation in the user's new `model` in the same way as `try` trained it.
 
-    `text` names it as on the command line, and `scale` is that at which it has won. `activation_lr` was the rate of its
-    coefficients. A whole block needs no lines: it is the user's own module. Raises BadInput as `create` does.
+    `text` names the activation in command-line syntax, and `scale` is the scale at which it won. `activation_lr` is the
+    learning rate of its coefficients; the lines take the weights' learning rate from a variable `lr`. A whole block is
+    the user's own module and needs no lines. Raises BadInput for an unknown name or invalid options.
     """
     name, options = name_and_options(text)
     if is_block(options):
@@ -35,18 +37,18 @@ def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | No
     quoted = json.dumps(text, ensure_ascii=False)
     scaled = "" if scale == UNSCALED else f", matched_scale={json.dumps(scale._asdict())}"
     swap = f"actbench.swap(model, {quoted}, from_scratch=True{scaled})"
-    rate = "" if activation_lr is None else f", activation_lr={activation_lr:g}"
-    optimizer = f"optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=lr{rate}))"
+    lr_argument = "" if activation_lr is None else f", activation_lr={activation_lr:g}"
+    optimizer = f"optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=lr{lr_argument}))"
     if not is_gated(get(name), options):
         plain = f"actbench.swap(model, {quoted}, from_scratch=True, plain_blocks=True{scaled})"
-        return [f"# gated blocks, as LLaMA's, become plain ones of their size: {PLAIN}", plain, optimizer]
+        return [f"# gated blocks (as in LLaMA) become ungated, same size: {PLAIN}", plain, optimizer]
     return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
 
 
 def check_blocks(
     name: str, options: Mapping[str, Any], slots: Sequence[Slot], from_scratch: bool, may_keep_gates: bool
 ) -> None:
-    """Raises BadInput if these blocks cannot compute the activation, or would gate it unasked in a new model."""
+    """Raises BadInput if a gated activation meets ungated blocks, or a new model would gate one unintentionally."""
     if not is_gated(get(name), options):
         if from_scratch and not may_keep_gates and any(slot.is_gated for slot in slots):
             message = f"try trains '{name}' in ungated blocks, {PLAIN}, but this model's are gated, {GATED}"
@@ -55,17 +57,17 @@ def check_blocks(
         return
     for slot in slots:
         if not slot.is_gated:
-            hint = f"write the block as {GATED}: two thirds of the width keep its size"
+            hint = f"write the block as {GATED}, with 2/3 of the inner width to keep its size"
             if not from_scratch:
                 hint = f"name a function of one input, such as '{GATES.get(name) or options.get('inner') or 'raf'}'"
             raise BadInput(Problem(f"'{name}' is gated, but no gate is found at {slot.name}", hint=hint))
 
 
 def takes_value(name: str, options: Mapping[str, Any], width: int) -> bool:
-    """Whether the activation is gated, and may be more than a function of the gate times the value.
+    """Whether the activation is gated and may not be of the form f(gate) * value.
 
-    A user's own may become so later, through a buffer or any other state. For a built-in one, it takes the block's own
-    width to tell: in a short row, a sparse gate is all open or all shut.
+    This is always assumed for a custom gated activation, whose form may change later through a buffer or other state.
+    A built-in one is tested at the block's own width, because in a short row a sparse gate is all open or all closed.
     """
     if not is_gated(get(name), options):
         return False
@@ -73,12 +75,12 @@ def takes_value(name: str, options: Mapping[str, Any], width: int) -> bool:
 
 
 def options_in_slot(name: str, options: Mapping[str, Any], slot: Slot, slots: Sequence[Slot]) -> Mapping[str, Any]:
-    """The options, with the index of the slot's layer if the activation asks for it. `slots` are all of the model's."""
+    """Returns the options, plus the slot's layer index if the activation takes one. `slots` are all the model's."""
     numbered = _numbered(name, options)
     if not per_layer(numbered):
         return options
     blocks = [other for other in slots if other.width or other is slot]
-    # The first number in which the blocks' names differ counts the layers. A later one may count experts.
+    # The first number that differs between the blocks' names is the layer index. A later one may index experts.
     for depth in range(1, len(slot.numbers) + 1):
         layers = sorted({block.numbers[:depth] for block in blocks if block.numbers})
         if len(layers) > 1:

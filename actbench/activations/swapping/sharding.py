@@ -1,7 +1,7 @@
-"""Lets FSDP2 shard fp32 coordinates together with weights in 16 bits.
+"""Lets FSDP2 shard an activation's fp32 coordinates together with 16-bit weights.
 
-All parameters that learn in one of its groups must have one dtype. Coordinates learn better in fp32, so they give it up
-only at the moment when `fully_shard` puts them into such a group.
+All trainable parameters in an FSDP group must have the same dtype. The coordinates train better in fp32, so they are
+cast down only when `fully_shard` puts them into a group with 16-bit weights.
 """
 
 import warnings
@@ -13,13 +13,13 @@ from torch import nn
 from actbench.activations.base import LOW_PRECISION
 
 SHARDED_IN_16_BITS = (
-    "fully_shard needs one dtype, so the swapped activations learn in 16 bits, which rounds small steps away: "
+    "fully_shard needs one dtype, so the swapped activations are trained in 16 bits, which loses small updates: "
     "to keep fp32, call fully_shard on each of them first"
 )
 
 
 class Host:
-    """The model that holds an activation. It is neither kept alive by the activation, nor copied with it."""
+    """A weak reference to the model that holds an activation. Deep-copying the activation does not copy the model."""
 
     def __init__(self, model: nn.Module):
         self.model = weakref.ref(model)
@@ -30,7 +30,7 @@ class Host:
 
 
 def in_dtype_of_group(shard: nn.Parameter, owner: nn.Module, host: Host) -> nn.Parameter:
-    """The shard that `fully_shard` has just made for `owner`, in 16 bits if the weights of its group learn in them."""
+    """Returns the new shard of `owner`, cast to 16 bits if the trainable weights in its FSDP group are 16-bit."""
     model = host.model()
     if model is None or shard.dtype in LOW_PRECISION:
         return shard

@@ -1,7 +1,7 @@
-"""Finds the activations of a model's feed-forward blocks, without knowing the model's type.
+"""Finds the activation sites ("slots") in a model's feed-forward blocks, without knowing the architecture.
 
-An activation is known by what it does: it is element-wise and not linear. A feed-forward block is known by its
-matrices: one goes from the model's width d to a width F, and the next goes back to d. Poolers and heads do not go back.
+An activation is recognised by its behaviour: it is element-wise and non-linear. A feed-forward block is recognised by
+its linear layers: one maps the model's width d to a width F, and the next maps back to d. Poolers and heads do not.
 """
 
 import contextlib
@@ -24,14 +24,14 @@ from actbench.activations.swapping.sharding import Host
 from actbench.activations.swapping.value import of_gate
 
 Function = Callable[[Tensor], Tensor]
-PROBE_WIDTH = 8  # of the inputs that a function is tried on, where the block's width is unknown
+PROBE_WIDTH = 8  # width of the test inputs if the block's width is unknown
 NAMES_SHOWN = 3
 # peft wraps each of its `modules_to_save`. The wrapper holds the original, and a copy for each adapter.
 PEFT_COPY = re.compile(r"(^|\.)(original_module|modules_to_save\.[^.]+)")
 
 
 class LinearShape(NamedTuple):
-    """The widths that a linear layer maps from and to."""
+    """The input and output widths of a linear layer."""
 
     inputs: int
     outputs: int
@@ -39,51 +39,51 @@ class LinearShape(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Slot:
-    """An attribute of a module that holds an activation. `width` is F, and None outside a feed-forward block."""
+    """A module attribute that holds an activation. `width` is the inner width F; None outside a feed-forward block."""
 
     name: str
     parent: nn.Module
     attribute: str
     width: int | None = None
     is_gated: bool = False  # the block has a second projection to F, by which it multiplies the activation's output
-    matrices: tuple[LinearShape, ...] = ()  # the block's, in their order
+    matrices: tuple[LinearShape, ...] = ()  # the shapes of the block's linear layers, in order
 
     def get(self) -> Any:
-        """The module or function that is there now."""
+        """Returns the module or function currently in the slot."""
         return getattr(self.parent, self.attribute)
 
     def set(self, function: Any) -> None:
-        """Puts a module or function there."""
+        """Puts a module or function into the slot."""
         if not isinstance(function, nn.Module):
-            delattr(self.parent, self.attribute)  # torch lets only a module take a module's place
+            delattr(self.parent, self.attribute)  # torch refuses to overwrite a submodule with a non-module
         setattr(self.parent, self.attribute, function)
         if isinstance(self.parent, nn.TransformerDecoderLayer):
-            vars(self.parent)[self.attribute] = function  # a copy of the layer gets ReLU unless it finds one here
+            vars(self.parent)[self.attribute] = function  # otherwise a copy of the layer falls back to ReLU
 
     @property
     def has_channels_first(self) -> bool:
-        """Whether it stands between convolutions, whose channels are the second axis and not the last."""
+        """Whether the activation is between convolutions, whose channels are on axis 1 rather than the last axis."""
         neighbours = list(self.parent.children())
         has_convolution = any(isinstance(module, nn.Conv1d | nn.Conv2d | nn.Conv3d) for module in neighbours)
         return has_convolution and not _matrices(neighbours)
 
     @property
     def numbers(self) -> tuple[int, ...]:
-        """The numbers in its name: (3, 1) for "layers.3.experts.1.act"."""
+        """The indices in the slot's name: (3, 1) for "layers.3.experts.1.act"."""
         return tuple(int(part) for part in self.name.split(".") if part.isdigit())
 
     @property
     def is_set_aside(self) -> bool:
-        """Whether peft calls a copy of it instead."""
+        """Whether this is the original inside a peft wrapper, which calls an adapter's copy instead."""
         return "original_module" in self.name.split(".")
 
     def is_inside(self, others: Iterable["Slot"]) -> bool:
-        """Whether it is a part of one of these, as the nn.ReLU of a module that squares it is."""
+        """Whether the slot is nested in one of `others`, like the nn.ReLU inside a squared-ReLU module."""
         return any(self.name.startswith(f"{other.name}.") for other in others)
 
 
 class AsModule(nn.Module):
-    """A function such as F.gelu, for a place that takes only modules."""
+    """Wraps a function such as F.gelu as an nn.Module."""
 
     def __init__(self, function: Function):
         super().__init__()
@@ -100,7 +100,7 @@ def slot_at(model: nn.Module, name: str) -> Slot:
 
 
 def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
-    """Puts the activation into the slot, and sees to it that torch's own Transformer layers call it."""
+    """Puts the activation into the slot, and disables any fused fast path of torch that would bypass it."""
     device = device_of(model, slot)
     coordinates = coordinates_of(activation)
     if coordinates is not None:
@@ -112,7 +112,7 @@ def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
 
 @contextlib.contextmanager
 def undone_on_error(model: nn.Module, slots: Iterable[Slot]) -> Iterator[None]:
-    """If the body fails or is interrupted, undoes what it has installed in these slots."""
+    """Restores the slots' previous contents if the code inside the context fails or is interrupted."""
     with contextlib.ExitStack() as undo:
         for slot in slots:
             undo.callback(slot.set, slot.get())
@@ -123,7 +123,7 @@ def undone_on_error(model: nn.Module, slots: Iterable[Slot]) -> Iterator[None]:
 
 
 def _fast_paths(model: nn.Module, slot: Slot) -> Iterator[tuple[nn.Module, str]]:
-    """Yields the switches of torch's fused encoder layer around the slot. It has ReLU or GELU built in."""
+    """Yields (module, flag name) for the fast paths of torch's encoder layer, which hard-code ReLU or GELU."""
     if isinstance(slot.parent, nn.TransformerEncoderLayer):
         yield slot.parent, "activation_relu_or_gelu"
         for encoder in model.modules():
@@ -138,7 +138,7 @@ def ancestors(model: nn.Module, slot: Slot) -> list[nn.Module]:
 
 
 def device_of(model: nn.Module, slot: Slot) -> torch.device:
-    """The device on which the parameters that are nearest to the slot are used."""
+    """Returns the execution device of the parameters nearest to the slot."""
     for ancestor in reversed(ancestors(model, slot)):
         for module in ancestor.modules():
             if list(module.parameters(recurse=False)):
@@ -156,7 +156,7 @@ def _loaded(module: nn.Module) -> contextlib.AbstractContextManager[None]:
 
 
 def all_slots(model: nn.Module) -> list[Slot]:
-    """Every place that holds an activation. A module that several layers share has a slot in each of them."""
+    """Returns every activation site. A module shared by several layers has a slot in each of them."""
     slots: dict[tuple[int, str], Slot] = {}
     inside_activations = {
         part for module in model.modules() if isinstance(module, Activation) for part in module.modules()
@@ -181,7 +181,7 @@ def all_slots(model: nn.Module) -> list[Slot]:
 
 
 def some(names: Sequence[str]) -> str:
-    """The first few names, and how many more there are."""
+    """Joins the first few names for a message, and says how many more there are."""
     more = len(names) - NAMES_SHOWN
     return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
@@ -189,12 +189,12 @@ def some(names: Sequence[str]) -> str:
 def copy_on_cpu(module: nn.Module, dtype: torch.dtype) -> Any:
     """A frozen copy of the module."""
     copied = copy.deepcopy(module).to("cpu", dtype).requires_grad_(False)
-    copied.load_state_dict(module.state_dict())  # which has swapped coefficients unrounded, even in a model in 16 bits
+    copied.load_state_dict(module.state_dict())  # has swapped coefficients at full precision, even in a 16-bit model
     return copied
 
 
 def on_cpu_in_fp64(function: Any) -> Function:
-    """A module or function of the model, for fp64 inputs on the CPU. It leaves the model and its inputs unchanged."""
+    """Wraps an activation to run in fp64 on the CPU, without modifying the model or the inputs."""
     if isinstance(function, nn.Module) and function.state_dict():
         function = copy_on_cpu(function, torch.float64)
     return lambda x: of_gate(function)(x.clone()).cpu()
@@ -205,7 +205,7 @@ def _activations(
 ) -> Iterator[tuple[str, int | None, bool, tuple[LinearShape, ...]]]:
     """Yields the path to each activation that `parent` calls, and the fields of a Slot that describe its block."""
     matrices = _matrices(children.values())
-    if len(matrices) == 1 and following:  # in BERT, the way back is in the next module
+    if len(matrices) == 1 and following:  # in BERT, the down projection is in the next module
         matrices += _matrices(following[0].children())
     of_block = matrices if block_width(matrices) else _experts(parent)
     width = block_width(of_block)
@@ -216,14 +216,14 @@ def _activations(
     if matrices:
         candidates |= {key: value for key, value in vars(parent).items() if _is_function(key, value)}
     for position, (attribute, function) in enumerate(candidates.items()):
-        if isinstance(parent, nn.Sequential):  # only here is the order of the attributes that of the calls
+        if isinstance(parent, nn.Sequential):  # only here does attribute order equal call order
             layers = list(children.values())
             of_block = matrices = _matrices(layers[:position])[-1:] + _matrices(layers[position:])[:1]
             width = block_width(matrices)
         if is_plain_mlp and len(matrices) > 1:
             width = matrices[0].outputs
         copies = getattr(function, "modules_to_save", None)
-        if isinstance(copies, nn.ModuleDict):  # peft's wrapper must stay, since it saves what is inside
+        if isinstance(copies, nn.ModuleDict):  # peft's wrapper must stay, since peft saves its contents
             for adapter in function.active_adapters:
                 if adapter in copies and _is_activation(copies[adapter], width):
                     yield f"{attribute}.modules_to_save.{adapter}", width, is_gated, tuple(of_block)
@@ -254,7 +254,7 @@ def _is_activation(function: Any, width: int | None) -> bool:
         line = y[0, 0] + (y[-1, -1] - y[0, 0]) * (x - x[0, 0]) / (x[-1, -1] - x[0, 0])
         is_linear = torch.allclose(y, line, atol=1e-4)
         if is_elementwise and isinstance(function, nn.Module) and list(function.children()):
-            # A dropout or a batch norm inside it shows only in training, and would be lost with it.
+            # Dropout or batch norm inside the module shows only in training mode, and a swap would remove it.
             is_elementwise = torch.equal(on_cpu_in_fp64(copy.deepcopy(function).train())(x), y)
         return is_elementwise and not is_linear
     return False
@@ -266,15 +266,15 @@ def _matrices(modules: Iterable[nn.Module]) -> list[LinearShape]:
 
 
 def matrix_of(module: nn.Module) -> LinearShape | None:
-    """The widths of a linear layer; None for any other module. One that does not state them is tried."""
-    for names in (("in_features", "out_features"), ("nx", "nf")):  # as torch's layer has them, and GPT-2's
+    """Returns a linear layer's widths; None for other modules. A layer without width attributes is probed."""
+    for names in (("in_features", "out_features"), ("nx", "nf")):  # nn.Linear, and GPT-2's Conv1D
         if all(hasattr(module, name) for name in names):
             return LinearShape(*(getattr(module, name) for name in names))
     weights = [weight for weight in module.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
     if len(weights) != 1 or weights[0].ndim != 2 or list(module.children()) or isinstance(module, nn.Embedding):
         return None
     rows, columns = weights[0].shape
-    if 1 in (rows, columns):  # a scale for each channel, which broadcasting makes look like a layer
+    if 1 in (rows, columns):  # a per-channel scale, which broadcasting makes look like a linear layer
         return None
     for matrix in (LinearShape(columns, rows), LinearShape(rows, columns)):
         with contextlib.suppress(Exception), torch.no_grad():  # most other modules fail on such an input
@@ -288,22 +288,23 @@ def _count_matrices(module: nn.Module) -> int:
 
 
 def block_matrices(module: nn.Module) -> list[LinearShape]:
-    """The module's matrices, if they lead to another width and back."""
+    """Returns the shapes of the module's linear layers if they map to an inner width and back, else an empty list."""
     matrices = _matrices(module.children())
     return matrices if block_width(matrices) else _experts(module)
 
 
 def block_width(matrices: Sequence[LinearShape]) -> int | None:
-    """F, if a matrix from d to F, or to a gate and a value of F each, is followed by one from F to d."""
+    """Returns F if a layer from d to F (or 2 F, for gate and value) is followed by a layer from F to d; else None."""
     widths = []
     for up, down in pairwise(matrices):
         if up.inputs == down.outputs and up.outputs in (down.inputs, 2 * down.inputs):
-            widths.append((down.inputs != down.outputs, down.inputs))  # attention's square matrices come last
+            # Non-square layers win over attention's square ones.
+            widths.append((down.inputs != down.outputs, down.inputs))
     return max(widths)[1] if widths else None
 
 
 def has_gate(matrices: Sequence[LinearShape]) -> bool:
-    """Whether a block's matrices lead from d to twice as many values as they lead back."""
+    """Whether the block is gated: its up projections produce twice as many values as its down projection takes."""
     width = block_width(matrices)
     if width is None:
         return False
@@ -317,7 +318,7 @@ def has_gate(matrices: Sequence[LinearShape]) -> bool:
 
 
 def _experts(parent: nn.Module) -> list[LinearShape]:
-    """A block's matrices, if the module has them as parameters of its own, as experts have in a stack (E, ., .)."""
+    """Returns a block's layer shapes if the module stores the weights directly, like stacked experts (E, ., .)."""
     weights = [weight for weight in parent.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
     stacks = [weight for weight in weights if weight.ndim == 3] or weights  # a stack's biases are (E, .)
     as_in_linear = [LinearShape(weight.shape[-1], weight.shape[-2]) for weight in stacks]

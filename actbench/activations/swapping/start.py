@@ -1,4 +1,4 @@
-"""Makes a new activation start as the function that it replaces, as nearly as its coefficients allow."""
+"""Initialises a new activation to match the function that it replaces, as closely as its coefficients allow."""
 
 import functools
 import math
@@ -21,22 +21,23 @@ from actbench.activations.swapping.record import SwapRecord
 from actbench.activations.swapping.slots import Function, copy_on_cpu, on_cpu_in_fp64
 from actbench.errors import BadInput, Problem
 
-STARTS = {"init", "numerator", "denominator"}  # options that say how a function starts
+STARTS = {"init", "numerator", "denominator"}  # options that set the initial coefficients
 RADII = [4.0 * 2**power for power in range(11)]  # a RAF is fitted on [-r, r] for one of these
-HEADROOM = 2  # other batches, and training, give larger inputs than the sample does
-ITERATIONS = 40  # of a least-squares fit
-QUANTILES = 1024  # of the inputs, on which a RAF is refined
-NEAR_ENOUGH = 2e-3  # an error, relative to the outputs' standard deviation, that ends the search
-TOO_FAR = 0.02  # an error that is worth a range below the RADII, which growing inputs would soon leave
+HEADROOM = 2  # other batches and further training produce larger inputs than the sample
+ITERATIONS = 40  # iteration limit of a least-squares fit
+QUANTILES = 1024  # number of input quantiles on which a RAF is refined
+TARGET_ERROR = 2e-3  # the search stops at this error, relative to the outputs' standard deviation
+NARROWING_ERROR = 0.02  # above this error, try a range narrower than RADII, although growing inputs would soon leave it
 
 
 def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options that make `raf` equal to `old` on inputs like these (R, F). Raises BadInput if no fit is found.
+    """Returns the options that make `raf` match `old` on `inputs` (R, F). Raises BadInput if no fit is found.
 
-    A rational function cannot follow GELU as far as the inputs of trained models go, to -60 and beyond. So it is fitted
-    on the range that leaves the smallest error on the inputs, and follows its tangents outside. `options` come first.
+    A rational function cannot match GELU over the whole input range of trained models, which reaches -60 and beyond. It
+    is therefore fitted on the range that minimises the error on the inputs, and extrapolated linearly outside it. The
+    user's `options` take precedence.
     """
-    target = _of_one_number(old, inputs)
+    target = _as_scalar_function(old, inputs)
     x = torch.cat([inputs.flatten(), HEADROOM * inputs.flatten()]).double()
     form: dict[str, Any] = {"degrees": raf.degrees, "version": raf.version, "outside": options.get("outside", "linear")}
     intervals = [raf.range] if "range" in options else [(-radius, radius) for radius in RADII]
@@ -48,14 +49,14 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
         except ValueError as error:
             if best:
                 break
-            hint = "fit=False starts it as its options say"
+            hint = "fit=False initialises it from its options instead"
             raise BadInput(
                 Problem(f"cannot be fitted to the model's function: {error}", key="raf", hint=hint)
             ) from None
         if best and not fit_error < least_error:
             break
         best, least_error = fitted, fit_error
-        if least_error <= NEAR_ENOUGH or interval[1] >= x.abs().max():
+        if least_error <= TARGET_ERROR or interval[1] >= x.abs().max():
             break
 
     if "range" not in options:
@@ -64,15 +65,15 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
 
 
 def _narrowed(fitted: dict[str, Any], form: Mapping[str, Any], x: Tensor, target: Function) -> dict[str, Any]:
-    """The fit or, if it is too far off on small inputs x (N,), one on just their range.
+    """Returns `fitted`, or a fit on just the range of the inputs x (N,) if they are small and `fitted` is too far off.
 
-    An error that is small for the whole range can exceed all that a squared ReLU makes of small inputs.
+    An error that is small relative to the whole range can exceed the entire output of a squared ReLU on small inputs.
     """
     error = relative_error(create("raf", **form, **fitted).eval()(x), target(x))
     reach = x.abs().max().item()
-    if error <= TOO_FAR or not 0 < reach < RADII[0]:
+    if error <= NARROWING_ERROR or not 0 < reach < RADII[0]:
         return fitted
-    radius = 2 ** (math.ceil(4 * math.log2(reach)) / 4)  # in steps, so that layers can share a fit
+    radius = 2 ** (math.ceil(4 * math.log2(reach)) / 4)  # rounded up, so that layers can share a cached fit
     with suppress(ValueError):
         narrower, its_error = _fitted_on((-radius, radius), form, x, target)
         if its_error < error:
@@ -83,13 +84,13 @@ def _narrowed(fitted: dict[str, Any], form: Mapping[str, Any], x: Tensor, target
 def _fitted_on(
     interval: tuple[float, float], form: Mapping[str, Any], x: Tensor, target: Function
 ) -> tuple[dict[str, Any], float]:
-    """The options that fit a RAF of this form on the interval, and its error on inputs x (N,). Raises ValueError."""
+    """Fits a RAF of this form on the interval. Returns its options and its error on x (N,). May raise ValueError."""
     values = target(torch.linspace(interval[0], interval[1], fitting.POINTS, dtype=torch.float64))
     fit = _fit(values.numpy().tobytes(), form["version"], form["degrees"], interval)
     fitted: dict[str, Any] = {"numerator": fit.numerator, "denominator": fit.denominator, "range": interval}
     y = target(x)
     candidate = create("raf", **form, **fitted).double().eval()
-    if relative_error(candidate(x), y) > NEAR_ENOUGH:
+    if relative_error(candidate(x), y) > TARGET_ERROR:
         fitted |= _refined(candidate, x, target)
     return fitted, relative_error(create("raf", **form, **fitted).eval()(x), y)
 
@@ -97,14 +98,15 @@ def _fitted_on(
 def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
     """The coefficients with the least squared error on the inputs x (N,), starting from those of `raf`.
 
-    A minimax fit treats its whole range alike, and its tangents are a little off. Inputs crowd in a small part of the
-    range, or lie far outside: on those of T5, the minimax fit to ReLU ruins the model.
+    A minimax fit weights its whole range equally, and its slopes at the ends are slightly off. Real inputs cluster in a
+    small part of the range or lie far outside it. On T5's inputs, the minimax fit to ReLU ruins the model.
     """
     from scipy.optimize import least_squares
 
     quantiles = x.sort().values[torch.linspace(0, len(x) - 1, QUANTILES).long()]
     low, high = raf.range
-    grid = torch.linspace(low, high, QUANTILES // 8, dtype=torch.float64)  # so that it stays near where no input is
+    # Keeps the fit close where there are no inputs.
+    grid = torch.linspace(low, high, QUANTILES // 8, dtype=torch.float64)
     points = torch.cat([quantiles, grid])
     values, sizes = target(points), [len(raf.numerator), len(raf.denominator)]
 
@@ -118,8 +120,8 @@ def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
     return {"numerator": solution[: sizes[0]], "denominator": solution[sizes[0] :]}
 
 
-def _of_one_number(old: Any, inputs: Tensor) -> Function:
-    """`old` as a function (N,) -> (N,) in fp64. One that differs between channels is averaged over them."""
+def _as_scalar_function(old: Any, inputs: Tensor) -> Function:
+    """Returns `old` as a scalar function (N,) -> (N,) in fp64, averaged over channels if it differs between them."""
     if isinstance(old, Activation):
         copied = copy_on_cpu(old, torch.float64)
         return lambda x: curve(copied, x, inputs.double()).detach()
@@ -135,19 +137,20 @@ def _of_one_number(old: Any, inputs: Tensor) -> Function:
 def _fit(
     values: bytes, version: fitting.Version, degrees: tuple[int, int], interval: tuple[float, float]
 ) -> fitting.Fit:
-    """The fit to the function that has these fp64 values on the interval. Layers with one function share it."""
+    """Fits the function given by these fp64 values on the interval. Cached, since most layers share a function."""
     table = np.frombuffer(values)
     points = np.linspace(*interval, len(table))
     return fitting.fit(lambda x: np.interp(x, points, table), version, degrees, interval)
 
 
-def started_by_options(record: SwapRecord, activation: Activation) -> set[str]:
-    """The coefficients that keep their start, as the options set it. `activation` is newly built from `record`.
+def initialised_by_options(record: SwapRecord, activation: Activation) -> set[str]:
+    """Returns the coefficients that the options initialise, and that must therefore not be fitted.
 
-    A user's option may have any name, so it is known by its effect: with another value, a coefficient starts elsewhere.
+    `activation` must be newly built from `record`. A custom activation's options can have any name, so they are
+    detected by their effect: changing the option changes the coefficient's initial value.
     """
     starts = trainable(activation)
-    parts = [part for part in activation.modules() if isinstance(part, Activation)]  # in a gate, it is wrapped
+    parts = [part for part in activation.modules() if isinstance(part, Activation)]  # a gate wraps its function
     if not_fitted := tuple(name for part in parts for name in part.not_fitted):
         return {name for name in starts if name.endswith(not_fitted)}
     if is_built_in(record.name):
@@ -163,7 +166,7 @@ def started_by_options(record: SwapRecord, activation: Activation) -> set[str]:
                 others = trainable(record.model_copy(update={"options": options}).build())
             except BadInput:
                 continue
-            if _shapes(others) == _shapes(starts):  # or the option is a size
+            if _shapes(others) == _shapes(starts):  # otherwise the option is a size
                 names.update(name for name in starts if not torch.equal(starts[name], others[name]))
     return names
 
@@ -187,7 +190,7 @@ def _another(value: Any) -> Any:
 
 @torch.enable_grad()
 def fit_coefficients(activation: Activation, inputs: Tensor, outputs: Tensor, kept: Collection[str]) -> None:
-    """Moves all coefficients but the `kept` to where the activation maps `inputs` nearest to `outputs`, both (R, F)."""
+    """Fits all coefficients except `kept` by least squares, so that `inputs` map to `outputs`, both (R, F)."""
     coefficients = [parameter for name, parameter in trainable(activation).items() if name not in kept]
     if not coefficients or not activation(inputs.clone()).requires_grad:  # they may act only in training
         return
@@ -205,6 +208,6 @@ def fit_coefficients(activation: Activation, inputs: Tensor, outputs: Tensor, ke
     if error_before > 0:
         optimizer.step(loss)
         optimizer.zero_grad()
-    if not relative_error(activation(inputs.clone()), outputs) < error_before:  # true for NaN
+    if not relative_error(activation(inputs.clone()), outputs) < error_before:  # also true for NaN
         for coefficient, value in zip(coefficients, before, strict=True):
             coefficient.detach().copy_(value)

@@ -1,10 +1,10 @@
-"""What a swapped activation saves and loads.
+"""Saving and loading of a swapped activation.
 
-Its state dict is an ordinary one: each key is a parameter or a buffer in floating point, with a shape that does not
-depend on the sample. It has the coefficients under the formula's own names, their coordinates for an exact resume, and
-the record. The hooks here only keep these values in step.
+Its state dict is an ordinary one: each entry is a floating-point parameter or buffer, with a shape that does not depend
+on the sample. It holds the coefficients under their usual names, their coordinates for an exact resume, and the record.
+The hooks in this module keep these entries consistent.
 
-No key may be added or renamed: peft looks each one up in a saved adapter, also in those of earlier releases.
+Do not add or rename keys: peft looks up each key in a saved adapter, including adapters from earlier releases.
 """
 
 from collections.abc import Mapping
@@ -27,19 +27,19 @@ from actbench.activations.swapping.coordinates import (
 )
 from actbench.activations.swapping.recomputing import recompute_in_backward
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
-from actbench.activations.swapping.value import wait_for_value
+from actbench.activations.swapping.value import defer_until_value
 from actbench.errors import BadInput, Problem
 
-BEYOND_LIMITS = 1e4  # a value of a coefficient that a function which clamps it would change
+BEYOND_LIMITS = 1e4  # a coefficient value that any in-place clamp would change
 ROUNDING = 0.01  # the relative change of saved coefficients that a cast or an average can explain
 
 
 def prepare(activation: Activation, record: SwapRecord, basis: Tensor | None) -> None:
-    """Makes the activation learn in the coordinates of `basis`, and keep `record` in its state dict."""
+    """Sets the activation up to train in the coordinates of `basis`, and to store `record` in its state dict."""
     set_record(activation, record)
     if record.takes_value:
-        wait_for_value(activation)
-    # Weight decay pulls coordinates towards the start, but in `try` it pulls the coefficients towards zero.
+        defer_until_value(activation)
+    # Weight decay on the coordinates would pull towards the initial values, but in `try` it pulls towards zero.
     decays_to_zero = record.from_scratch and activation.weight_decay > 0
     if trainable(activation) and not decays_to_zero and not _clamps_in_place(record):
         add_coordinates(activation, basis)
@@ -51,7 +51,7 @@ def prepare(activation: Activation, record: SwapRecord, basis: Tensor | None) ->
 
 
 def rebuild(record: SwapRecord, state: Mapping[str, Tensor], prefix: str) -> Activation:
-    """The activation that a state dict has under `prefix`, on the CPU. Raises BadInput if its tensors do not fit."""
+    """Builds on the CPU the activation saved under `prefix`. Raises BadInput if its tensors do not fit."""
     with torch.device("cpu"), torch.inference_mode(False):
         activation = record.build()
         tensors = {key.removeprefix(prefix): gathered(state[key]) for key in state if key.startswith(prefix)}
@@ -72,7 +72,7 @@ def refuse_code(record: SwapRecord, remedy: str) -> None:
 
 
 def set_record(activation: nn.Module, record: SwapRecord) -> None:
-    """Gives the activation the record, and the range in it, which depends on the sample."""
+    """Attaches the record to the activation, and applies the fitted range in it, which depends on the sample."""
     vars(activation)["swap_record"] = record
     with torch.inference_mode(False):
         if record.fitted:
@@ -84,7 +84,7 @@ def set_record(activation: nn.Module, record: SwapRecord) -> None:
 
 @torch.no_grad()
 def _clamps_in_place(record: SwapRecord) -> bool:
-    """Whether a call writes to the coefficients. They must then stay parameters: a computed value would forget it."""
+    """Whether the forward pass modifies the coefficients in place. Writes to computed coefficients would be lost."""
     if is_built_in(record.name):
         return False
     with torch.device("cpu"), torch.random.fork_rng(devices=[]):
@@ -121,7 +121,7 @@ def _before_loading(activation: Any, state: dict[str, Any], prefix: str, *lists:
         if saved.function() != ours.function():
             hint = "actbench.restore(model, state) builds what was saved"
             errors.append(f"{saved.slot} was saved as {saved.function()}, but is {ours.function()} ({hint})")
-            del state[key]  # or torch would report its shape too
+            del state[key]  # otherwise torch would also report a shape mismatch
             return
         unchanged = {"slot": ours.slot, "name": ours.name, "takes_value": ours.takes_value}
         set_record(activation, saved.model_copy(update=unchanged))
@@ -129,11 +129,11 @@ def _before_loading(activation: Any, state: dict[str, Any], prefix: str, *lists:
 
     coordinates = coordinates_of(activation)
     if coordinates is not None and any(prefix + name in state for name in coordinates.shapes):
-        _follow_coefficients(coordinates, state, prefix)
+        _sync_coordinates(coordinates, state, prefix)
 
 
-def _follow_coefficients(coordinates: Coordinates, state: dict[str, Any], prefix: str) -> None:
-    """Makes the coordinates in `state` give its coefficients, which somebody may have edited or averaged."""
+def _sync_coordinates(coordinates: Coordinates, state: dict[str, Any], prefix: str) -> None:
+    """Updates the coordinates in `state` to match its coefficients, which may have been edited or averaged."""
     key = f"{prefix}swap_coordinates"
     offset = state.setdefault(f"{key}.offset", coordinates.offset.detach())
     if offset.shape != coordinates.origin.shape or offset.is_meta:
@@ -153,7 +153,7 @@ def _follow_coefficients(coordinates: Coordinates, state: dict[str, Any], prefix
             state[prefix + name] = no_value = torch.full_like(saved, NO_VALUE, dtype=part.dtype)
             if not torch.allclose(saved.to(part.dtype), no_value, rtol=ROUNDING):
                 part.copy_(saved.flatten())
-    if not (coefficients - computed).norm() <= ROUNDING * coefficients.norm():  # they were edited: a new start
+    if not (coefficients - computed).norm() <= ROUNDING * coefficients.norm():  # edited, so reset the origin
         constants["origin"] = coefficients
         state[f"{key}.offset"] = torch.zeros_like(offset)
     elif not torch.allclose(computed, coefficients):

@@ -1,4 +1,4 @@
-"""Replaces a model's activations, says what that changed, and sorts the model's parameters for an optimiser."""
+"""Replaces a model's activations, reports the effect, and groups the model's parameters for an optimiser."""
 
 import warnings
 from collections.abc import Mapping, Sequence
@@ -17,7 +17,12 @@ from actbench.activations.functions.rational import RAF
 from actbench.activations.notation import name_and_options
 from actbench.activations.options import expand_single, scale_from
 from actbench.activations.registry import get
-from actbench.activations.swapping.adapters import active_adapter, check_can_hold_activations, end_loans, lend
+from actbench.activations.swapping.adapters import (
+    active_adapter,
+    check_can_hold_activations,
+    move_into_adapter,
+    record_displaced,
+)
 from actbench.activations.swapping.bypass import check_bypassed
 from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.choosing import choose, nothing_to_replace
@@ -26,7 +31,7 @@ from actbench.activations.swapping.downstream import check_downstream, check_pro
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.optimizers import watch_optimizers
 from actbench.activations.swapping.plain_blocks import made_plain
-from actbench.activations.swapping.ranks import check_unwrapped, share_start
+from actbench.activations.swapping.ranks import check_unwrapped, share_initial_state
 from actbench.activations.swapping.record import SwapRecord, fp32_by_default, record_of
 from actbench.activations.swapping.scratch import check_blocks, options_in_slot, takes_value
 from actbench.activations.swapping.slots import (
@@ -39,19 +44,19 @@ from actbench.activations.swapping.slots import (
     some,
     undone_on_error,
 )
-from actbench.activations.swapping.start import STARTS, fit_coefficients, rational_like, started_by_options
+from actbench.activations.swapping.start import STARTS, fit_coefficients, initialised_by_options, rational_like
 from actbench.activations.swapping.state import prepare
 from actbench.activations.swapping.value import GateAndValue, of_gate
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem, first_line
 
 WHITENED_LR = 1e-3  # as in `finetune`
-FROM_SCRATCH = "To train from scratch, with the start of `try` and at the weights' rate, swap with from_scratch=True."
+FROM_SCRATCH = "To train from scratch with the initialisation and learning rate of `try`, swap with from_scratch=True."
 
 
 @dataclass(frozen=True)
 class Start:
-    """How the new activations start: fitted to the old ones or not, or else as in `try`, at this scale."""
+    """How the new activations are initialised: whether fitted to the old ones, or set up as in `try` at `scale`."""
 
     fit: bool
     from_scratch: bool
@@ -60,9 +65,11 @@ class Start:
 
 @dataclass(frozen=True)
 class Replacement:
-    """One replaced activation. `error` is the new function's distance from the old, as `Swap.moved` is the outputs'.
+    """One replaced activation.
 
-    `inputs` are the lowest and the highest input on the sample; None where there was none, and inputs were assumed.
+    `error` is the RMS difference between the new and the old function, divided by the standard deviation of the old
+    function's outputs. `inputs` holds the minimum and maximum input on the sample. It is None if there was no sample or
+    the sample did not reach this activation, in which case synthetic inputs were used.
     """
 
     name: str
@@ -74,17 +81,17 @@ class Replacement:
 
 @dataclass(frozen=True, repr=False)
 class Swap:
-    """What `swap` replaced, the names of the activations that it `kept`, and how far the model's outputs moved.
+    """The result of `swap`: the activations that were `replaced`, the names of those `kept`, and the output change.
 
-    `moved` is the root mean square of the change over the outputs' standard deviation; None without a sample.
+    `moved` is the RMS change of the model's outputs, divided by their standard deviation. It is None without a sample.
     """
 
     activation: str
     replaced: list[Replacement]
     kept: list[str]
     moved: float | None
-    for_trained_model: bool = False  # it has coefficients, and they were not set up as in `try`
-    takes_value: bool = False  # it is more than a function of the gate times the value
+    for_trained_model: bool = False  # the activation has coefficients, set up for fine-tuning and not as in `try`
+    takes_value: bool = False  # the activation is gated, and not of the form f(gate) * value
 
     def __repr__(self) -> str:
         rows = [("where", "was", "width", "inputs", "error")]
@@ -97,20 +104,20 @@ class Swap:
         ]
         lines += ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
         if self.takes_value:
-            lines.append("The fit and the error take a value of 1. Only the outputs show the whole change.")
+            lines.append("The fit and the error assume value = 1. Only the outputs show the full change.")
         if self.kept:
             lines.append(f"Kept: {some(self.kept)}.")
         if self.moved is None:
-            lines.append("How far the outputs moved is unknown: that takes a sample with a floating-point output.")
+            lines.append("Measuring the change in the outputs needs a sample and a floating-point output.")
         else:
-            lines.append(f"The outputs moved by {_percent(self.moved)} of their standard deviation.")
+            lines.append(f"The outputs changed by {_percent(self.moved)} of their standard deviation.")
         if self.for_trained_model:
             lines.append(f"The coefficients are set up for a trained model. {FROM_SCRATCH}")
         return "\n".join(lines)
 
 
 def _percent(fraction: float) -> str:
-    return f"{100 * fraction:.2f} %"
+    return f"{100 * fraction:.2f}%"
 
 
 def swap(
@@ -132,7 +139,8 @@ def swap(
     _check_activation(name, options, start)
     if plain_blocks and (not from_scratch or is_gated(get(name), options)):
         hint = "leave it out" if from_scratch else "add from_scratch=True"
-        raise BadInput(Problem("is for a new model, and a function of one input", key="plain_blocks", hint=hint))
+        message = "requires training from scratch and an ungated activation"
+        raise BadInput(Problem(message, key="plain_blocks", hint=hint))
     checks_downstream = from_scratch and where is None
     check_can_hold_activations(model)
     adapter = active_adapter(model)
@@ -158,13 +166,13 @@ def swap(
             for slot in chosen:
                 of_slot = options_in_slot(name, options, slot, slots)
                 built.append(_build(slot, name, of_slot, before.inputs.get(slot), start, sample is not None))
-        learns = bool(trainable(built[0][0]))
-        if learns:
+        is_trainable = bool(trainable(built[0][0]))
+        if is_trainable:
             check_unwrapped(model)
         with undone_on_error(model, chosen):
             for slot, (activation, _) in zip(chosen, built, strict=True):
                 if adapter and not PEFT_COPY.search(slot.name):
-                    lend(activation, slot)
+                    record_displaced(activation, slot)
                 install(model, slot, activation)
             if sample is None:
                 check_products(model, chosen)
@@ -173,22 +181,22 @@ def swap(
         slot.get().train(slot.parent.training)
     watch(model, chosen)
     if adapter:
-        end_loans(model, adapter)
+        move_into_adapter(model, adapter)
     watch_optimizers(model, old_parameters)
 
     kept = [slot.name for slot in slots if slot not in chosen and not (slot.is_inside(slots) or slot.is_set_aside)]
-    for_trained_model = learns and not from_scratch
-    waits_for_value = isinstance(built[0][0], GateAndValue)
-    return Swap(name, [replacement for _, replacement in built], kept, moved, for_trained_model, waits_for_value)
+    for_trained_model = is_trainable and not from_scratch
+    is_deferred = isinstance(built[0][0], GateAndValue)
+    return Swap(name, [replacement for _, replacement in built], kept, moved, for_trained_model, is_deferred)
 
 
 def _moved(model: nn.Module, name: str, sample: Any, before: Tensor | None) -> float | None:
-    """How far the swapped model's output is from `before`. Raises BadInput if the model no longer runs."""
+    """Returns the relative change of the model's output from `before`. Raises BadInput if the model now fails."""
     try:
         after = observe(model, sample, []).output
     except BadInput as error:
         cause = error.__cause__ or error
-        message = f"the model fails with '{name}', so it keeps its activations"
+        message = f"the model fails with '{name}', so the swap was undone"
         raise BadInput(f"{message}: {type(cause).__name__}: {first_line(cause)}") from cause
     return None if after is None or before is None else relative_error(after, before)
 
@@ -197,7 +205,7 @@ def _check_types(model: Any, name: Any) -> None:
     if not isinstance(model, nn.Module):
         raise BadInput(f"the model must be a torch.nn.Module, not {type(model).__name__}")
     if not isinstance(name, str):
-        hint = "such as 'raf' or 'mine.py:Act': a saved model finds it again by that name"
+        hint = "such as 'raf' or 'mine.py:Act': a saved model is restored by that name"
         raise BadInput(Problem(f"give the activation's name, not {name!r}", hint=hint))
 
 
@@ -207,13 +215,13 @@ def _check_activation(name: str, options: Mapping[str, Any], start: Start) -> No
     if is_block(options):
         raise BadInput(Problem("a swap replaces activations, not whole blocks", key=BLOCK, hint=ONLY_THE_GATE))
     if start.scale != UNSCALED and not start.from_scratch:
-        raise BadInput(Problem("is for a training from scratch", key="matched_scale", hint="add from_scratch=True"))
+        raise BadInput(Problem("requires training from scratch", key="matched_scale", hint="add from_scratch=True"))
 
 
 def _build(
     slot: Slot, name: str, options: Mapping[str, Any], seen: Tensor | None, start: Start, has_sample: bool
 ) -> tuple[Activation, Replacement]:
-    """The slot's new activation, on the CPU. `seen` are the slot's inputs on the sample, (R, F)."""
+    """Builds the slot's new activation on the CPU. `seen` holds the slot's inputs on the sample, (R, F)."""
     old = slot.get()
     inputs = assumed_inputs(slot.width or PROBE_WIDTH) if seen is None else seen
     if not inputs.isfinite().all():
@@ -233,8 +241,8 @@ def _build(
     activation = record.build().eval()
     needs_channels = activation.whole_row or activation.differs_by_channel
     if needs_channels and slot.has_channels_first:
-        message = f"'{name}' takes the last axis for the channels, but {slot.name} stands between convolutions"
-        raise BadInput(Problem(message, hint="take an element-wise function with sharing='layer'"))
+        message = f"'{name}' expects channels on the last axis, but {slot.name} is between convolutions"
+        raise BadInput(Problem(message, hint="use an element-wise function with sharing='layer'"))
     if needs_channels and seen is None and slot.width is None:
         raise BadInput(Problem(f"'{name}' needs the width of {slot.name}", hint="give a sample that reaches it"))
 
@@ -243,12 +251,12 @@ def _build(
             record.fitted = rational_like(old, inputs, activation, options)
             activation = record.build().eval()
         else:
-            fit_coefficients(activation, inputs, outputs, started_by_options(record, activation))
+            fit_coefficients(activation, inputs, outputs, initialised_by_options(record, activation))
     coefficients = list(trainable(activation).values())
     whitens = bool(coefficients) and not start.from_scratch
     prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if whitens else None)
-    if whitens and has_sample:  # even if it did not reach this slot: another rank's may have
-        share_start(activation, record)
+    if whitens and has_sample:  # even if the sample missed this slot, another rank's sample may not have
+        share_initial_state(activation, record)
     error = relative_error(of_gate(activation)(inputs.clone()), outputs)
     extremes = None if seen is None else (seen.min().item(), seen.max().item())
     return activation, Replacement(slot.name, _name_of(old), width, extremes, error)
@@ -266,15 +274,15 @@ def parameter_groups(
     """See `actbench.parameter_groups`."""
     _check_frozen(model)
     if activation_lr is None and lr > WHITENED_LR and any(map(_is_whitened, model.modules())):
-        message = f"lr={lr:g} suits a new model, but the activations were swapped as into a trained one"
+        message = f"lr={lr:g} suits a new model, but the activations were set up for a trained model"
         hint = f"swap with from_scratch=True; or, for a trained model, give activation_lr, usually {WHITENED_LR:g}"
         raise BadInput(Problem(message, hint=hint))
-    settings: dict[nn.Parameter, tuple[str, float, float | None]] = {}  # name of the group, rate and weight decay
+    settings: dict[nn.Parameter, tuple[str, float, float | None]] = {}  # (group name, learning rate, weight decay)
     for module in model.modules():
         if isinstance(module, Activation):
-            rate = WHITENED_LR if _is_whitened(module) else lr * module.lr_multiplier
+            group_lr = WHITENED_LR if _is_whitened(module) else lr * module.lr_multiplier
             for parameter in module.parameters():
-                setting = ("activation", rate if activation_lr is None else activation_lr, module.weight_decay)
+                setting = ("activation", group_lr if activation_lr is None else activation_lr, module.weight_decay)
                 settings.setdefault(parameter, setting)
 
     members: dict[tuple[str, float, float | None], list[nn.Parameter]] = {}
@@ -284,9 +292,9 @@ def parameter_groups(
             members.setdefault(settings.get(parameter, weights), []).append(parameter)
 
     groups = []
-    # Coefficients come last, because loggers show the first group's rate as the model's.
-    for name, rate, decay in sorted(members, key=lambda setting: setting[0] == "activation"):
-        group = {"name": name, "params": members[name, rate, decay], "lr": rate}
+    # Coefficients come last, because loggers report the first group's learning rate as the model's.
+    for name, group_lr, decay in sorted(members, key=lambda setting: setting[0] == "activation"):
+        group = {"name": name, "params": members[name, group_lr, decay], "lr": group_lr}
         groups.append(group if decay is None else {**group, "weight_decay": decay})
     return groups
 
@@ -295,7 +303,7 @@ def _check_frozen(model: nn.Module) -> None:
     coefficients = [parameter for module in model.modules() if record_of(module) for parameter in module.parameters()]
     is_frozen = bool(coefficients) and not any(coefficient.requires_grad for coefficient in coefficients)
     if is_frozen and any(parameter.requires_grad for parameter in model.parameters()):
-        message = "the swapped activations are frozen: if they should learn, call requires_grad_() on them"
+        message = "the swapped activations are frozen: to train them, call requires_grad_() on them"
         warnings.warn(message, stacklevel=4)
 
 

@@ -1,8 +1,8 @@
-"""Gives a gated function its second input, in a block that calls its activation with the gate alone.
+"""Passes the value to a gated activation, in a block that calls its activation with the gate alone.
 
-A gated block computes `act(gate) * value`. That is enough for SwiGLU, but not for a function that clamps the value too.
-So this `act(gate)` computes nothing yet. It returns an object whose product with the value is f(gate, value). The
-block's code and matrices stay as they are, whether gate and value have one matrix or two.
+A gated block computes `act(gate) * value`. That suffices for SwiGLU, but not for a function that also clamps the value.
+Here `act(gate)` therefore returns a deferred object, whose product with the value computes f(gate, value). The block's
+code and weights are unchanged, whether the gate and up projections are fused or separate.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -20,20 +20,20 @@ BY_HAND = "write the block as down(act(gate(x)) * up(x)), or swap in a function 
 
 
 class NotAProduct(BadInput, AttributeError):
-    """The block uses `act(gate)` in another way. It is an AttributeError too, so that `hasattr` still answers."""
+    """The block does not multiply `act(gate)` by the value. Also an AttributeError, so that `hasattr` works."""
 
 
 class GateAndValue(GateOf):
-    """A swapped activation that is computed once the block has multiplied its result by the value."""
+    """A swapped activation whose computation is deferred until the block multiplies its result by the value."""
 
     def __call__(self, gate: Tensor, value: Tensor | None = None) -> Any:
         if value is None:
-            return _Waiting(self, gate)
+            return _DeferredGate(self, gate)
         return super().__call__(gate, value)
 
 
-class _Waiting:
-    """What `act(gate)` returns."""
+class _DeferredGate:
+    """The result of `act(gate)`. Multiplying it by the value computes the activation; any other use raises."""
 
     def __init__(self, activation: GateAndValue, gate: Tensor):
         self._activation = activation
@@ -41,13 +41,13 @@ class _Waiting:
 
     def __mul__(self, value: object) -> Any:
         if not isinstance(value, Tensor) or value.shape != self._gate.shape:
-            self._refuse("multiplies it by something else than a value of its shape")
+            self._refuse("multiplies it by something other than a tensor of the same shape")
         return self._activation(self._gate, value)
 
     __rmul__ = mul = __mul__
 
     def _computes_with_it(self, *_: object) -> NoReturn:
-        self._refuse("computes something else with it first")
+        self._refuse("applies another operation to it first")
 
     # Python looks operators up on the class, and so bypasses `__getattr__`.
     __add__ = __radd__ = __sub__ = __rsub__ = __truediv__ = __pow__ = __neg__ = __getitem__ = _computes_with_it
@@ -60,7 +60,7 @@ class _Waiting:
         arguments: Sequence[Any] = (),
         options: Mapping[str, Any] | None = None,
     ) -> Any:
-        """torch calls this in the place of any function that gets such an object."""
+        """Called by torch in place of any torch function that receives this object."""
         if function not in MULTIPLICATIONS or len(arguments) != 2:
             cls._refuse(f"passes it to {getattr(function, '__name__', function)}")
         first, second = arguments
@@ -71,17 +71,17 @@ class _Waiting:
 
     @staticmethod
     def _refuse(instead: str) -> NoReturn:
-        message = f"the function needs the value too, so the block must multiply act(gate) by that, but it {instead}"
+        message = f"the activation also needs the value, so the block must multiply act(gate) by it, but it {instead}"
         raise NotAProduct(Problem(message, hint=BY_HAND))
 
 
-def wait_for_value(activation: Activation) -> None:
-    """Changes a new activation. Until now it was a function of its gate, with a value of 1, which can be fitted."""
+def defer_until_value(activation: Activation) -> None:
+    """Makes a new activation take the value. Until then it uses value = 1, so it can be fitted on the gate alone."""
     activation.__class__ = GateAndValue
 
 
 def of_gate(function: Callable[..., Tensor]) -> Callable[[Tensor], Tensor]:
-    """Any swapped or original activation as a function of one input. One that waits for its value gets ones."""
+    """Returns a swapped or original activation as a function of one input. If it takes a value, the value is 1."""
     if isinstance(function, GateAndValue):
         return lambda gate: function(gate, torch.ones_like(gate))
     return function

@@ -74,7 +74,7 @@ def test_the_result_prints_what_was_replaced_and_how_far_the_outputs_moved():
     lines = repr(actbench.swap(model, "gelu", sample=batch)).splitlines()
     assert lines[0] == "gelu replaced 2 of 3 activations:"
     assert lines[2].split()[:3] == ["blocks.0.mlp.1", "GELU", str(INNER)]
-    assert lines[-2:] == ["Kept: head.1.", "The outputs moved by 0.00 % of their standard deviation."]
+    assert lines[-2:] == ["Kept: head.1.", "The outputs changed by 0.00% of their standard deviation."]
 
 
 @pytest.mark.parametrize("pack", [lambda ids: ids, lambda ids: (ids,), lambda ids: BatchEncoding({"input_ids": ids})])

@@ -55,7 +55,7 @@ def test_gate_and_value_may_share_a_matrix_and_be_multiplied_in_any_order(combin
 @pytest.mark.parametrize("combine", [lambda a, v: a.clamp(max=7) * v, lambda a, v: a + v, lambda a, v: a / 2 * v])
 def test_a_block_that_does_something_else_first_is_refused_and_stays(combine, sample):
     block = Block(combine)
-    assert "must multiply act(gate) by that" in refusal(actbench.swap, block, "drelu", sample=sample)
+    assert "must multiply act(gate) by it" in refusal(actbench.swap, block, "drelu", sample=sample)
     assert isinstance(block.act, nn.SiLU)
 
 
@@ -106,7 +106,7 @@ def test_a_gate_that_is_sparse_only_in_long_rows_gets_its_value(write):
     expected = block.down(names["largest_eight"](*block.up(x).chunk(2, -1)))
     done = actbench.swap(block, f"{write(SPARSE, 'sparse.py')}:largest_eight", from_scratch=True)
     torch.testing.assert_close(block(x), expected)
-    assert "take a value of 1" in repr(done)
+    assert "assume value = 1" in repr(done)
 
 
 SCHEDULED = """

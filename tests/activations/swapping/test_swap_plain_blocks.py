@@ -70,7 +70,7 @@ def test_blocks_that_are_built_after_the_loading_are_not_left_random_in_silence(
     actbench.swap(saved, "prelu", **PLAIN)
     saved.save_pretrained(tmp_path)
     actbench.swap(rebuilt, "gelu", **PLAIN)
-    assert "mlp.0.weight is not the saved matrix" in refusal(actbench.restore, rebuilt, tmp_path)
+    assert "mlp.0.weight differs from the saved weights" in refusal(actbench.restore, rebuilt, tmp_path)
 
 
 class Matrix(nn.Module):

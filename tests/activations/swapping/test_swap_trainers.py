@@ -241,5 +241,5 @@ def test_an_optimiser_from_before_the_swap_raises_unless_another_trains_the_coef
     old_parameters = set(model.parameters())
     early = torch.optim.SGD(model.parameters(), lr=1e-6)
     actbench.swap(model, "raf", sample=batch)
-    assert "made before actbench.swap" in refusal(step, early)
+    assert "created before actbench.swap" in refusal(step, early)
     step(early, torch.optim.SGD([each for each in model.parameters() if each not in old_parameters], lr=1e-6))
