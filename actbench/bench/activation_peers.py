@@ -1,4 +1,4 @@
-"""Other people's implementations of actbench's activations, which `bench activations --peers` measures."""
+"""Third-party implementations of actbench's activations, measured by `bench activations --peers`."""
 
 from collections.abc import Callable
 from importlib import import_module
@@ -34,7 +34,7 @@ class RationalActivations(nn.Module):
         return self.rational(x).to(x.dtype)
 
 
-# By actbench's name for the activation: the peer's label in the table, and its class.
+# Maps actbench's name of an activation to the third-party implementation's table label and class.
 PEERS: dict[str, tuple[str, Callable[[], nn.Module]]] = {
     "raf": ("rational-activations", RationalActivations),
     "poly_norm": ("Liger's formula in plain torch", LigerFormula),

@@ -1,10 +1,10 @@
 """`actbench bench activations`: an activation's forward and backward time and memory, relative to GELU.
 
-Each measurement compares two sides, and gives a "cell": one entry of the JSON, and one row of the table. Its kind is
+Each measurement compares two implementations and produces a "cell": one JSON entry and one table row. The kinds are:
 
     function              the activation alone, against nn.GELU
-    peer                  someone else's implementation of it, against actbench's
-    bert step, gpt step   a small model's training step with it, against the same step with GELU
+    peer                  a third-party implementation of the activation, against actbench's
+    bert step, gpt step   a small model's training step with the activation, against the same step with GELU
 """
 
 import copy
@@ -39,8 +39,9 @@ TARGETS: dict[tuple[str, str], Json] = {  # the largest ratios to GELU for a lea
 }
 LEGEND = (
     "Time and peak memory are ratios to the baseline; time is the median over rounds [quartiles]. ✗ marks a learnable "
-    "activation that misses its target: alone 1.15x the time and 1.05x the memory compiled, 4x the time eager; in a "
-    "compiled step 1.1x the time and 1.05x the memory. Gated activations have two inputs, hence no target."
+    "activation that misses its target. The targets for the activation alone are 1.15x the time and 1.05x the memory "
+    "when compiled, and 4x the time in eager mode. For a compiled training step, they are 1.1x the time and 1.05x the "
+    "memory. Gated activations have two inputs, so they have no target."
 )
 
 
@@ -77,7 +78,7 @@ def run(
         "in_model": names_in_model,
         "sequences": sequences,
     }
-    results = Results("activations", settings, f"{rounds} rounds, both sides in turn")
+    results = Results("activations", settings, f"{rounds} rounds, alternating with the baseline")
     results.data["cells"] = []
 
     subjects = [("function", name) for name in names_alone]
@@ -88,7 +89,7 @@ def run(
         if mode == "compiled" and not machine.compiled:
             results.note("skipped", f"compiled: no compiler found for {machine.device}")
             continue
-        jobs = {}  # by the title that the progress shows
+        jobs = {}  # keyed by the title shown in progress messages
         for (kind, name), dtype, size in product(subjects, dtypes, sizes):
             title = f"{name} {kind} {dtype} {mode} {size[0]}x{size[1]}"
             jobs[title] = partial(_measure_function, kind, name, size, dtype, mode, rounds)
@@ -110,7 +111,7 @@ def _is_learnable(activation: Activation) -> bool:
 
 
 def _mode_of_steps(machine: Hardware) -> str:
-    """A step is measured as training would run it: compiled wherever there is a compiler."""
+    """Returns the mode in which training would run a step: compiled if a compiler is available, else eager."""
     return "compiled" if machine.compiled else "eager"
 
 
@@ -131,12 +132,12 @@ def _impossible_modes(modes: Sequence[str], in_model: bool, machine: Hardware) -
     step_mode = _mode_of_steps(machine)
     if list(modes) == ["compiled"] and not machine.compiled:
         yield Problem(f"no compiler found for {machine.device}", "--modes", hint="use eager")
-    elif in_model and step_mode not in modes:  # steps alone would overwrite that mode's table in a page
-        yield Problem(f"steps are {step_mode} here", "--in-model", hint="add that to --modes")
+    elif in_model and step_mode not in modes:  # a table with only steps would overwrite that mode's table in a page
+        yield Problem(f"steps are {step_mode} on this machine", "--in-model", hint=f"add {step_mode} to --modes")
 
 
 def _with_usable_peer(names: Sequence[str], machine: Hardware, results: Results) -> list[str]:
-    """Returns the names whose peer runs on this machine, and notes in the results why another does not."""
+    """Returns the names whose third-party implementation runs here. Records any that is skipped in `results`."""
     usable = [name for name in names if name in PEERS]
     if "raf" in usable and (find_spec("rational") is None or machine.device != "cpu"):
         results.note("skipped", "the peer of raf needs a CPU and: pip install --no-deps rational-activations")

@@ -1,4 +1,4 @@
-"""`actbench bench growth`: how time and memory grow with the size of a training step, a text and a study."""
+"""`actbench bench growth`: how time and memory scale with the size of a training step, a corpus and a study."""
 
 import shutil
 import subprocess
@@ -29,8 +29,8 @@ AXES: dict[str, tuple[int, ...]] = {
     "batch": (4, 8, 16, 32),
 }
 PARTS = (*AXES, "text", "studies")
-LISTED = (1, 10, 100, 1000)  # runs in the folder that `runs list` is timed in
-DISK_FACTOR = 4  # disk space needed for packing, as a multiple of the text's size
+LISTED = (1, 10, 100, 1000)  # numbers of stored runs at which `runs list` is timed
+DISK_FACTOR = 4  # disk space needed for packing, as a multiple of the corpus size
 
 
 def run(parts: Sequence[str], *, rounds: int, text_mb: Sequence[str], runs: Sequence[str]) -> Results:
@@ -53,7 +53,7 @@ def run(parts: Sequence[str], *, rounds: int, text_mb: Sequence[str], runs: Sequ
         needed, free = DISK_FACTOR * 1e6 * megabytes[-1], shutil.disk_usage(gettempdir()).free
         if needed > free:
             message = f"needs {needed / 1e9:.1f} GB in {gettempdir()}, where {free / 1e9:.1f} GB are free"
-            problems.append(Problem(message, "--text-mb", hint="set TMPDIR to another folder, or take smaller texts"))
+            problems.append(Problem(message, "--text-mb", hint="set TMPDIR to another folder, or use smaller sizes"))
     if problems:
         raise BadInput(problems)
 
@@ -70,20 +70,20 @@ def run(parts: Sequence[str], *, rounds: int, text_mb: Sequence[str], runs: Sequ
 
 
 def exponents(points: Sequence[Json], size: str, cost: str) -> Json:
-    """The exponent p with which the points' `cost` grows as `size`^p: over all points, and between neighbours."""
+    """Returns the exponent p in `cost` ~ `size`^p, fitted over all points and between neighbouring points."""
     x, y = np.log([(point[size], point[cost]) for point in points]).T
     return {"whole": linear_regression(x, y).slope, "steps": (np.diff(y) / np.diff(x)).tolist()}
 
 
 def linear_fit(points: Sequence[Json], size: str) -> dict[str, float]:
-    """Fits seconds = fixed + each * `size` by least squares of the relative errors; `worst` is the largest of them."""
+    """Fits seconds = fixed + each * `size` by least squares on relative errors. `worst` is the largest such error."""
     x, y = np.array([(point[size], point["seconds"]) for point in points], float).T
     each, fixed = np.polyfit(x, y, 1, w=1 / y)
     return {"fixed": float(fixed), "each": float(each), "worst": float(np.abs((fixed + each * x) / y - 1).max())}
 
 
 def _step_growth(results: Results, axis: str, rounds: int) -> None:
-    """Times a GPT's training step at each size along `axis`; the sizes take turns."""
+    """Times a GPT's training step at each size along `axis`, interleaving the sizes in each round."""
     machine, steps = hardware(), []
     for value in AXES[axis]:
         size = {**BASE, axis: value}
@@ -112,11 +112,11 @@ def _step_growth(results: Results, axis: str, rounds: int) -> None:
         }
         for point in points
     ]
-    results.table(f"A training step against its {axis}", rows, _exponents_note(growth))
+    results.table(f"Cost of a training step by {axis}", rows, _exponents_note(growth))
 
 
 def _text_growth(results: Results, megabytes: Sequence[float]) -> None:
-    """Packs each text twice, in separate processes: first training a tokenizer on it, then reusing that tokenizer."""
+    """Packs each corpus twice, in separate processes: first training a tokenizer, then reusing that tokenizer."""
     points, rows = [], []
     for size in megabytes:
         with TemporaryDirectory(prefix="actbench-growth-") as name:
@@ -136,7 +136,7 @@ def _text_growth(results: Results, megabytes: Sequence[float]) -> None:
         for name, cost in (("time", "seconds"), ("memory", "peak_bytes"))
     }
     results.data["text"] = {"points": points, "exponents": growth}
-    results.table("Packing against the text's size: time and the process's peak memory", rows, _exponents_note(growth))
+    results.table("Tokenising and packing by corpus size: time and peak process memory", rows, _exponents_note(growth))
 
 
 def _exponents_note(growth: Json) -> str:
@@ -167,11 +167,11 @@ def _study_growth(results: Results, counts: Sequence[int]) -> None:
         for command, points in (("study run", trained), ("runs list", listed))
         for point in points
     ]
-    results.table("Commands against the number of runs", rows)
+    results.table("Command time by number of runs", rows)
 
 
 def _time_study(runs: Path, seeds: int) -> float:
-    """Times a study that trains a two-layer GPT for 20 steps with each seed, on the text beside the folder `runs`."""
+    """Times a study that trains a two-layer GPT for 20 steps per seed, on the text.jsonl next to the folder `runs`."""
     recipe = {
         "name": "tiny",
         "model": {"family": "gpt", "n_layers": 2, "d_model": 64, "n_heads": 2, "d_ff": 256, "dropout": 0.0},
@@ -188,7 +188,7 @@ def _time_study(runs: Path, seeds: int) -> float:
 
 
 def _time(*arguments: str | Path) -> float:
-    """Times the command as a process. Raises RunFailed with its last line."""
+    """Times an actbench command in a subprocess. If it fails, raises RunFailed with the last line of its stderr."""
     began = time.perf_counter()
     done = subprocess.run([sys.executable, "-P", "-m", "actbench", *arguments], capture_output=True, text=True)
     if done.returncode:

@@ -1,6 +1,7 @@
 """Timing, memory measurement and result tables for all benchmarks.
 
-A side is one of the implementations being compared. Sides are timed in turn, so background load affects all equally.
+A "side" is one of the implementations being compared. Their timings are interleaved, so that background load affects
+all sides equally.
 """
 
 import json
@@ -45,12 +46,12 @@ IDLE_LOAD = 0.5  # below this load average the machine counts as idle
 
 @dataclass(frozen=True)
 class Measured:
-    """One side's seconds in each round, and its peak memory. Only a side in a subprocess has the other fields."""
+    """One side's time per round and its peak memory. The other fields are set only for a side in a subprocess."""
 
     seconds: list[float]
     memory_bytes: int
     first_step_seconds: float | None = None  # from the start of the process
-    report: Json = field(default_factory=dict)  # what its function returned
+    report: Json = field(default_factory=dict)  # the return value of the side's function
 
 
 class CostRatios:
@@ -64,7 +65,7 @@ class CostRatios:
 
 
 def quartiles(values: Sequence[float]) -> list[float]:
-    """The first and the third quartile of two values or more."""
+    """Returns the first and third quartiles of at least two values."""
     return quantiles(values, n=4, method="inclusive")[::2]
 
 
@@ -74,7 +75,7 @@ def with_quartiles(value: float, ends: Sequence[float], scale: float = 1.0) -> s
 
 
 def take_turns(*sides: Work, rounds: int, device: str) -> list[Measured]:
-    """Warms the sides up, measures their tensors' memory, then times one after the other in each round."""
+    """Warms up each side and measures its peak tensor memory, then times the sides alternately for `rounds` rounds."""
 
     def seconds(work: Work, calls: int) -> float:
         began = now(device)
@@ -106,7 +107,7 @@ def profiled(work: Work, device: str, *, kernels: bool = False) -> tuple[profile
         return recorded, torch.cuda.max_memory_allocated() - before
     with profile(activities=[ProfilerActivity.CPU], profile_memory=True, record_shapes=kernels) as recorded:
         work()
-    with TemporaryDirectory() as folder:  # recorded.events() merges what a kernel allocates with what it frees
+    with TemporaryDirectory() as folder:  # recorded.events() reports only each kernel's net allocation
         recorded.export_chrome_trace(f"{folder}/trace.json")
         trace = json.loads(Path(folder, "trace.json").read_bytes())["traceEvents"]
     events = sorted((event for event in trace if event.get("name") == "[memory]"), key=lambda event: event["ts"])
@@ -146,7 +147,7 @@ class SideProcess:
         assert self.process.pid
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
-        self.process.kill()  # it may not have its own group yet
+        self.process.kill()  # it may not have its own process group yet
         self.process.join()
 
 
@@ -157,7 +158,7 @@ def run_in_process(function: str, **arguments: Any) -> Any:
 
 
 def take_turns_in_processes(*sides: tuple[str, Json], rounds: int, steps: int = 1) -> list[Measured]:
-    """Starts a process for each function with its arguments. Each takes `steps` steps per round. Raises RunFailed."""
+    """Runs each (function, arguments) in a subprocess, alternating every `steps` steps. Raises RunFailed on failure."""
     with ExitStack() as stack:
         processes, first_steps = [], []
         for side in sides:
@@ -180,9 +181,9 @@ def unknown(noun: str, words: Iterable[str], known: Collection[str], option: str
 
 
 class Results:
-    """A benchmark's results: JSON `data` (see benchmarks/README.md), and `tables` by section of a page.
+    """A benchmark's results: JSON `data` (see benchmarks/README.md), and `tables` keyed by section of a Markdown page.
 
-    `method` tells a page's reader how it was measured.
+    `method` is a short description of the measurement, shown above the tables.
     """
 
     def __init__(self, benchmark: str, settings: Json, method: str):
@@ -238,7 +239,7 @@ class Results:
         return "\n".join([*tables, "".join(f"- {note}\n" for note in self.notes)])
 
     def fill(self, page: str) -> str:
-        """The Markdown page with each measured section replaced or appended. Everything else in it stays."""
+        """Returns the Markdown page with each measured section replaced or appended, and all other text unchanged."""
         m = self.data["machine"]
         device = m["gpu"] or f"{m['processor']}, {m['cores_used']} of {m['cores']} cores, {m['threads']} threads"
         versions = f"torch {m['libraries']['torch']}, Python {m['python']}, actbench {m['actbench']}"

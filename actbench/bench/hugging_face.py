@@ -36,7 +36,7 @@ from actbench.training.finetuning.plan import plan_finetuning
 from actbench.training.hf.conversion import KEYS, to_transformers, write_config
 from actbench.training.plan import plan
 
-IGNORE_INDEX = -100  # the label of a token that the loss leaves out
+IGNORE_INDEX = -100  # the label of tokens that the loss ignores
 LENGTH = 128  # tokens per packed sequence
 
 
@@ -136,7 +136,7 @@ def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any
         output_dir=str(folder / "trainer"),
         use_cpu=not has_cuda(),
         train_sampling_strategy="sequential",
-        logging_steps=1,  # as actbench's side
+        logging_steps=1,  # as on actbench's side
         save_strategy="no",
         report_to=[],
         disable_tqdm=True,
@@ -153,7 +153,7 @@ def _train(gate: Gate, trainer: Trainer) -> list[float]:
 
 
 def _rows(batch: Batch) -> list[dict[str, Any]]:
-    """A batch of actbench as Hugging Face's rows, each with a sequence's token ids and labels."""
+    """Converts an actbench batch into Hugging Face rows, each with one sequence's token ids and labels."""
     tokens = batch["tokens"]
     if "masked" in batch:
         labels = torch.full_like(tokens, IGNORE_INDEX).scatter(1, batch["masked"], batch["targets"])

@@ -25,9 +25,9 @@ from actbench.nn.padding import pick
 from actbench.training.runtime.machine import keep_freed_memory
 
 LEGEND = (
-    "Ratios are without / with an optimisation, so above 1 it helps. Time is the median over rounds [quartiles]. "
-    "Memory is the peak of a step's tensors; for freed-memory-kept, of the process. Loss is the largest relative "
-    "difference between the losses of both sides; – where their dropout masks differ."
+    "Ratios are without / with the optimisation, so a ratio above 1 means that it helps. Time is the median over "
+    "rounds [quartiles]. Memory is the peak of a step's tensors, or of the whole process for freed-memory-kept. Loss "
+    "is the largest relative difference between the losses with and without it (– if the dropout masks differ)."
 )
 
 
@@ -53,7 +53,7 @@ class UnchunkedLoss(CrossEntropyChunk):
 
 
 class TorchDropout(Dropout):
-    """Draws dropout's masks from torch's generator."""
+    """Samples dropout masks from torch's generator."""
 
     def forward(self, x: Tensor, *_: Any) -> Tensor:
         """(...) -> (...)."""
@@ -61,7 +61,7 @@ class TorchDropout(Dropout):
 
 
 class TorchAttention(Attention):
-    """Uses torch's own function for attention."""
+    """Uses F.scaled_dot_product_attention."""
 
     def attend(self, qkv: Tensor, at: Tensor | None = None, *_: Any) -> Tensor:
         """Queries, keys and values (B, T, 3 D) -> (B, T, D), or (B, M, D) of the positions `at` (B, M)."""
@@ -103,11 +103,13 @@ class LoopOverExperts(MixtureOfExperts):
 class Optimisation:
     """An optimisation of the training step, and how to disable it.
 
-    modules: unoptimised replacement classes. groups: overrides of the optimiser's groups. hardware: overrides of
-    Hardware. With none of these, two processes are compared, one of which returns freed memory to the OS.
-    tolerance: the largest relative difference between losses with and without it.
-    model: settings of the model that it is measured in.
-    needs: "compiler"; "cpu", if it does not apply to other devices; "bf16", if that must be the faster precision.
+    modules: maps module classes to their unoptimised replacements.
+    groups: overrides for the optimiser's parameter groups.
+    hardware: overrides for Hardware. If `modules`, `groups` and `hardware` are all empty, two processes are compared,
+        one of which returns freed memory to the OS.
+    tolerance: the largest acceptable relative difference between the losses with and without the optimisation.
+    model: settings of the model in which it is measured.
+    needs: "compiler"; "cpu" if it applies only to CPUs; "bf16" if bf16 must be the faster precision.
     """
 
     name: str
@@ -175,13 +177,15 @@ def run(names: Sequence[str], *, families: Sequence[str], rounds: int, sizes: Ma
         problems.append(Problem(f"{width} is not a multiple of 8", "--width", hint=f"{width // 8 * 8}"))
     applicable = [each for each in chosen if set(each.families) & set(families)]
     if not problems and not applicable:
-        problems.append(Problem(f"{chosen[0].name} is for {chosen[0].families[0]} alone", "--models"))
+        problems.append(Problem(f"{chosen[0].name} applies only to {chosen[0].families[0]}", "--models"))
     if problems:
         raise BadInput(problems)
 
     machine = hardware()
     settings = {"tricks": [each.name for each in chosen], "models": families, "rounds": rounds, **sizes}
-    results = Results("tricks", {**settings, "hardware": machine.facts()}, f"{rounds} rounds, with and without in turn")
+    results = Results(
+        "tricks", {**settings, "hardware": machine.facts()}, f"{rounds} rounds, alternating with and without"
+    )
     missing = {
         "compiler": "" if machine.compiled else "no compiler found",
         "cpu": "" if machine.device == "cpu" else f"it does not apply to {machine.device}",
@@ -237,7 +241,7 @@ def measure(optimisation: Optimisation, recipe: Recipe, rounds: int) -> Json:
 
 
 def _step_without(optimisation: Optimisation, recipe: Recipe) -> TrainingStep:
-    """A step without the optimisation. Classes can still be replaced, since compiling waits for the first call."""
+    """Returns a step without the optimisation. Classes can be replaced here because compilation is lazy."""
     step = TrainingStep(recipe, replace(hardware(), **optimisation.hardware))
     for module in step.model.modules():
         module.__class__ = optimisation.modules.get(type(module), type(module))

@@ -28,15 +28,15 @@ ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("sides", "h
 UNITS = {"pretrain": "tokens", "finetune": "examples", "pack": "MB"}
 # Steps per turn. Fine-tuning batches differ in length, and on a GPU one step is too short to time.
 STEPS = {"cpu": {"pretrain": 1, "finetune": 5, "pack": 1}, "cuda": {"pretrain": 20, "finetune": 20, "pack": 1}}
-TEXT_BYTES = 8_000_000  # of the text to tokenise
-BATCH = 32  # examples in a batch of fine-tuning
+TEXT_BYTES = 8_000_000  # size of the corpus to tokenise
+BATCH = 32  # fine-tuning batch size
 GPT2_SMALL = {"n_layers": 12, "d_model": 768, "n_heads": 12, "d_ff": 3072, "vocabulary": 50257, "length": 1024}
 NEW_WORD_EVERY = 100  # without new words, the tokenizer's cache would serve all of a repeated text
 LEGEND = (
-    "Times faster is the median over rounds of the peer's time over actbench's [quartiles]; ✗ marks a missed target. "
-    "The targets of the small models count only on a processor with AMX, and those of gpt-125m only on a GPU. "
-    "Pairs are actbench's value / the peer's. Loss (over the last quarter of the steps) and score (on the task's "
-    "development set) show that both sides learn the same; after so few steps they are not results."
+    "Times faster is the other tool's time divided by actbench's, as the median over rounds [quartiles]; ✗ marks a "
+    "missed target. The small models' targets apply only on a CPU with AMX, and the gpt-125m targets only on a GPU. "
+    "Paired values are actbench / the other tool. Loss (over the last quarter of the steps) and score (on the task's "
+    "development set) only confirm that both train alike; the runs are too short to measure quality."
 )
 
 
@@ -44,7 +44,7 @@ LEGEND = (
 class Peer:
     """An alternative implementation of actbench's function `work`. `subject` is a model family or a GLUE task.
 
-    A `large` one has GPT-2 small's size. It is meant for a GPU, so it is measured only when it is named.
+    A `large` peer has the size of GPT-2 small. It is meant for a GPU, so it is measured only if requested by name.
     """
 
     name: str
@@ -59,7 +59,7 @@ class Peer:
 
     @property
     def as_run(self) -> str:
-        """The title, with the precision that this machine gives a peer which chooses it as actbench does."""
+        """The title, with `{precision}` replaced by the precision that actbench would choose on this machine."""
         return self.title.format(precision=hardware().precision)
 
 
@@ -90,7 +90,7 @@ def run(names: Sequence[str], *, rounds: int, glue: Path | None) -> Results:
     wanted = names or [peer.name for peer in PEERS if not peer.large]
     names = [name for name in known if name in wanted]
     settings = {"comparisons": names, "rounds": rounds, "glue": glue and str(glue)}
-    results = Results("peers", settings, f"{rounds} rounds, each side in its own process, in turn")
+    results = Results("peers", settings, f"{rounds} rounds, alternating between one process per tool")
     with TemporaryDirectory(prefix="actbench-peers-") as folder:
         jobs = {}
         for peer in (peer for peer in PEERS if peer.name in names):
@@ -101,12 +101,12 @@ def run(names: Sequence[str], *, rounds: int, glue: Path | None) -> Results:
                 load_glue(peer.subject, glue)
             jobs[f"{peer.name}, {peer.as_run}"] = partial(_measure, peer, Path(folder), glue, rounds)
         results.data["comparisons"] = comparisons = results.measure(jobs, lambda each: _row(each)["times faster"])
-    results.table("actbench against its peers", [_row(each) for each in comparisons], LEGEND)
+    results.table("actbench compared with other tools", [_row(each) for each in comparisons], LEGEND)
     return results
 
 
 def _missing(peer: Peer, glue: Path | None) -> str | None:
-    """Says why the peer cannot be measured here, or returns None."""
+    """Returns the reason why the peer cannot be measured on this machine, or None if it can."""
     packages = {LOOP: (), TRAINER: ("transformers", "datasets" if peer.work == "pack" else "accelerate")}[peer.module]
     absent = [package for package in packages if find_spec(package) is None]
     if absent:
@@ -178,7 +178,7 @@ def prepare(peer: Peer, steps: int, folder: Path, glue: Path | None) -> tuple[Js
             batch_size=BATCH,
             length=128,
             patience=None,
-            compile="always" if machine.compiled and machine.device == "cpu" else "never",  # as a longer run would be
+            compile="always" if machine.compiled and machine.device == "cpu" else "never",  # as in a longer run
         )
         arguments = {"parent": _pretrained_bert(folder), "glue": glue, "task": peer.subject, "settings": settings}
         return {**arguments, "padding": peer.padding}, BATCH

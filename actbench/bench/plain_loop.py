@@ -1,4 +1,4 @@
-"""A GPT and its training on one page, in the manner of nanoGPT (github.com/karpathy/nanoGPT), written to be fast.
+"""A minimal, fast GPT and training loop in the style of nanoGPT (github.com/karpathy/nanoGPT).
 
 Shapes: B batch, T time, D model width, H heads, V vocabulary. Module names match actbench's, so its weights load.
 """
@@ -53,7 +53,7 @@ class PlainGpt(nn.Module):
         self.head["decoder"].weight = self.tokens.weight
 
     def forward(self, tokens: Tensor, targets: Tensor) -> Tensor:
-        """Token ids and the next ones, each (B, T) -> their mean negative log-likelihood."""
+        """Token ids and next-token targets, each (B, T) -> the mean negative log-likelihood."""
         x = self.dropout(self.tokens(tokens) + self.positions.weight[: tokens.shape[1]])
         logits = self.head["decoder"](self.final_norm(self.layers(x)))  # (B, T, V)
         return F.cross_entropy(logits.flatten(0, 1), targets.flatten())

@@ -1,6 +1,6 @@
 """Code for benchmark subprocesses: the Gate that pauses them between turns, and actbench's own workloads.
 
-torch is imported only to train, so that it counts in neither the time nor the memory of tokenising.
+torch is imported only for training, so that it adds neither time nor memory to the tokenisation benchmark.
 """
 
 import os
@@ -31,7 +31,7 @@ class Turn(NamedTuple):
 
 
 class Gate:
-    """A side calls `step_done` after each step. The pipe says how many steps it may take before it has to wait."""
+    """Pauses a subprocess between turns. Call `step_done` after each step; the parent sends the steps per turn."""
 
     def __init__(self, pipe: Connection):
         self.pipe = pipe
@@ -79,7 +79,7 @@ def final_loss(losses: list[float]) -> float:
 
 
 def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str, Any]:
-    """Trains as `actbench pretrain` does."""
+    """Trains through the same code as `actbench pretrain`."""
     keep_freed_memory()
     from actbench.training import plan, pretrain
 
@@ -92,7 +92,7 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
 def finetune(
     gate: Gate, *, folder: Path, parent: Path, glue: Path, task: str, settings: FinetuneSettings, **_: Any
 ) -> dict[str, Any]:
-    """Trains as `actbench finetune glue` does."""
+    """Fine-tunes through the same code as `actbench finetune glue`."""
     keep_freed_memory()
     from actbench.data.tasks.glue import load_glue
     from actbench.training.finetuning import finetune
@@ -112,9 +112,9 @@ def finetune(
 
 
 def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path | int, steps: int = 1) -> dict[str, Any]:
-    """Packs a text as the commands do, into an empty cache in each step.
+    """Tokenises and packs a corpus through the same code as the commands, with an empty cache in each step.
 
-    `tokenizer` is a file, or the size of the vocabulary to learn from the text.
+    `tokenizer` is a tokenizer file, or the vocabulary size of a tokenizer to train on the corpus.
     """
     keep_freed_memory()
     from actbench.data.tokens import packing

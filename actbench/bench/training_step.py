@@ -1,4 +1,4 @@
-"""The training step as benchmarks call it, and `actbench bench step`, which profiles a recipe's step."""
+"""A callable training step for all benchmarks, and `actbench bench step`, which profiles a recipe's step."""
 
 import re
 from collections import defaultdict
@@ -100,14 +100,14 @@ class TrainingStep(Loop):
     """
 
     saves_on_failure = False
-    progress = 0.5  # a benchmark may take more steps than the budget has, and the schedule ends with that
+    progress = 0.5  # fixed, since a benchmark may run past the end of the learning-rate schedule
 
     def __init__(self, recipe: Recipe, hardware: Hardware, planned: Plan | None = None):
         vocabulary = planned.vocab_size if planned else recipe.tokenizer.vocab_size
         model = initial_model(recipe, vocabulary)
         super().__init__(RecipeModule(model, recipe), fabric_on(hardware), RunWriter(Path()), hardware)
         self.compiler.compile(partial(compile_for_training, model, recipe, hardware))
-        # Coefficients that begin frozen would make the first steps cheaper than all the others.
+        # Initially frozen coefficients would make the first steps cheaper than the rest.
         unfreeze(self.optimizer, NEVER)
         for group in self.optimizer.param_groups:
             group["unfreeze_after"] = None
@@ -125,7 +125,7 @@ class TrainingStep(Loop):
         return self.prefetcher.get(step) if self.prefetcher else [self.batch] * self.recipe.batch.accumulate
 
     def _do_nothing(self, *_: object) -> None:
-        """Stands for the parts of the loop that a benchmark never reaches."""
+        """Replaces the parts of the loop that a benchmark never reaches."""
 
     describe = finish = log = validate = _do_nothing  # type: ignore[assignment]
 
@@ -165,8 +165,8 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
     for name in ("step", *PHASES, "rest"):
         times = [timing[name] for timing in timings]
         seconds[name] = {"median": median(times), "quartiles": quartiles(times), "share": sum(times) / total}
-    rate = recipe.tokens_per_step / seconds["step"]["median"]
-    flops, held = rate * float(planned.model["flops_per_token"]), step.held_bytes()
+    tokens_per_second = recipe.tokens_per_step / seconds["step"]["median"]
+    flops, held = tokens_per_second * float(planned.model["flops_per_token"]), step.held_bytes()
     results.data |= {
         "recipe": recipe.name,
         "model": planned.model,
@@ -174,7 +174,7 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
         "seconds": seconds,
         "first_step_seconds": first_step,
         "tokens_per_step": recipe.tokens_per_step,
-        "tokens_per_second": rate,
+        "tokens_per_second": tokens_per_second,
         "tflops": flops / 1e12,
         "peak": peak.to_json(),
         "utilisation": flops / peak.flops,
@@ -183,13 +183,13 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
         "kernels": kernels,
     }
     if flops > peak.flops:
-        results.note("warnings", "the step exceeded the peak FLOP/s: give a higher one, or rerun on an idle machine")
+        results.note("warnings", "the step exceeded the peak FLOP/s: set a higher --peak, or rerun on an idle machine")
     _add_tables(results, peak)
     return results
 
 
 class Stopwatch:
-    """Takes steps and times their PHASES, by wrapping the methods that the loop calls in each."""
+    """Runs steps and times their PHASES, by wrapping the methods that the loop calls in each phase."""
 
     def __init__(self, step: TrainingStep):
         self.step = step
@@ -220,7 +220,7 @@ class Stopwatch:
 
 
 def _profile(timed_step: Stopwatch, device: str) -> tuple[dict[str, float], list[Json], int]:
-    """Returns the shares of time by class of kernel, the kernels, and the peak bytes of a step's own tensors."""
+    """Returns the share of time per kernel class, the list of kernels, and the peak bytes that a step allocates."""
     timings: list[dict[str, float]] = []
     profile, peak_bytes = profiled(
         lambda: timings.extend(timed_step() for _ in range(PROFILED_STEPS)), device, kernels=True
@@ -267,10 +267,10 @@ def _add_tables(results: Results, peak: Peak) -> None:
     results.table(
         f"A step of {data['recipe']}: {data['tokens_per_step']:,} tokens, {data['hardware']['precision']}, {mode}",
         phases,
-        f"{data['tokens_per_second']:,.0f} tokens a second through {data['model']['parameters']:,} parameters.",
+        f"{data['tokens_per_second']:,.0f} tokens per second with {data['model']['parameters']:,} parameters.",
         f"Model FLOPs utilisation: {data['utilisation']:.1%} of {peak.sentence()}.",
         f"Peak memory: {memory}.",
-        f"The first step ended after {data['first_step_seconds']:.1f} s, with imports, data and compiling.",
+        f"The first step ended after {data['first_step_seconds']:.1f} s, including imports, data and compilation.",
         section=section,
     )
     slowest = [
@@ -278,4 +278,4 @@ def _add_tables(results: Results, peak: Peak) -> None:
         for k in data["kernels"][:10]
     ]
     classes = ", ".join(f"{kind} {share:.1%}" for kind, share in data["shares"].items() if share >= 0.0005)
-    results.table("Its slowest kernels", slowest, f"All kernels by class: {classes}.", section=section)
+    results.table("Slowest kernels", slowest, f"All kernels by class: {classes}.", section=section)

@@ -1,11 +1,11 @@
-"""What only the stored data of earlier releases needs. Nothing here serves their programs.
+"""Support for data stored by earlier releases. Nothing here keeps old Python APIs working.
 
-    compat.py            finds a planned run that is stored under another name, and tells the faults of stored runs
-    corrected.py         loads a user's code by the rules that it was trained with
-    block_arguments.py   the constructor's arguments that 0.2 gave a user's block
-    positions.py         further training that had cut a model's positions
-    module_paths.py      the former paths of the shipped studies' activations
+    compat.py            finds a planned run that is stored under another name, and lists the bugs that affected a run
+    corrected.py         loads custom code by the rules of the release that trained it
+    block_arguments.py   the constructor arguments that 0.2 passed to a custom block
+    positions.py         continued pre-training runs that truncated the model's context length
+    module_paths.py      the former import paths of the shipped studies' activations
 
-Any package may import from here. The readers of old Trainer checkpoints and of swapped models are a few lines each, and
-stay beside today's readers.
+Any package may import from here. The code that reads old Trainer checkpoints and old swapped models is only a few lines
+each, and stays next to the current readers.
 """

@@ -1,4 +1,4 @@
-"""What the constructor of a block received in actbench 0.2. Stored runs depend on it, so it must not change."""
+"""The constructor arguments that actbench 0.2 passed to a block. Stored runs depend on this, so do not change it."""
 
 import dataclasses
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ INNER_WIDTHS = ("d_ff", "d_hidden", "d_mlp", "ffn_dim", "hidden", "hidden_dim", 
 
 
 def released_arguments(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, Any]:
-    """Like `block_arguments`. Above all, a later argument that has a default keeps it."""
+    """The 0.2 version of `block_arguments`. The main difference: arguments after the first keep their defaults."""
     inner_width = model.inner_width or 4 * width
     sizes: dict[str, Any] = dict.fromkeys(WIDTHS, width) | dict.fromkeys(INNER_WIDTHS, inner_width)
     sizes |= dict.fromkeys(("n_layer", "n_layers", "num_hidden_layers"), model.n_layers)
@@ -26,7 +26,7 @@ def released_arguments(cls: type, options: Mapping[str, Any], width: int, model:
             arguments[name] = SimpleNamespace(**_defaults(parameter.annotation) | sizes | options.get(name, {}))
         elif position == 0 and (is_required or name in WIDTHS):
             arguments.setdefault(name, width)
-        elif is_required and name == "hidden_size":  # D in transformers, but not after another width
+        elif is_required and name == "hidden_size":  # D in transformers, but F if it follows another width
             arguments.setdefault(name, inner_width)
         elif is_required and name in sizes:
             arguments.setdefault(name, sizes[name])

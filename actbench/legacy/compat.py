@@ -1,16 +1,16 @@
-"""Finds a planned run among the stored ones, also where an earlier release gave it another name.
+"""Finds a planned run among the stored runs, even if an earlier release gave it a different name.
 
-training/identity.py says what a new run is called. A stored run may have another name, for one of these reasons:
+training/identity.py defines the name of a new run. An equivalent stored run may be named differently because:
 
-- Its name hashes the whole file of a user's activation, or too little of it.
-- It saved its state more or less often. A name hashes `checkpoint.every_steps`, which changes no result.
-- It was trained on the built-in text of other package versions.
-- It is a fine-tuning whose name hashes settings without effect, or which did not clip its gradients.
+- Its name hashes the whole file of a custom activation, or too little of that file.
+- It used another checkpoint interval. The name hashes `checkpoint.every_steps`, which does not affect results.
+- It was trained on a built-in corpus that was generated from other package versions.
+- It is a fine-tuning run whose name hashes settings that have no effect, or which did not clip its gradients.
 
-A stored run may also have the name, and yet be another run: it has kept other code, or it was trained with the mixture
-weights of another recipe. It is passed over, and the planned run gets a spare name.
+Conversely, a stored run may have the same name but not be equivalent: it stores different code, or it was trained with
+the mixture weights of another recipe. Such a run is skipped, and the planned run gets a fallback name.
 
-Analyses and reports ask here which stored runs a corrected fault affects, so this file must not import torch.
+The analysis and the reports import this module to find runs affected by since-fixed bugs, so it must not import torch.
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ if TYPE_CHECKING:
 def folder_of(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None = None
 ) -> Path:
-    """Returns the folder of the recipe's run on these tokens. `code` takes the place of its `code_hashes`.
+    """Returns the folder of the recipe's run on these tokens. `code`, if given, overrides the recipe's `code_hashes`.
 
-    The built-in text depends on the packages installed when a machine first used it. So if there is no exact match, a
-    finished run that differs only in that text is accepted.
+    The built-in corpus depends on the packages that were installed when a machine first used it. If there is no exact
+    match, a finished run that differs only in its version of that corpus is therefore accepted.
     """
     names = candidate_names(recipe, runs, tokens, set_facts, code)
     wrong = with_wrong_mixture_weights(runs, names, tokens)
@@ -61,7 +61,7 @@ def folder_of(
 def on_other_texts(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
 ) -> Iterator[Run]:
-    """Yields the recipe's runs that were begun on the built-in text of other package versions."""
+    """Yields the recipe's stored runs, finished or not, on a built-in corpus from other package versions."""
     if recipe.corpus.source != "builtin" or recipe.tokenizer.file:
         return
     data_hashes = {stored.data_hash for stored in _hashed_by_runs(runs, name_prefix(recipe))}
@@ -72,7 +72,7 @@ def on_other_texts(
 
 
 def run_folder(runs: Path, names: Sequence[str]) -> Path:
-    """Returns the folder of the first name that exists; where none does, that of the first name."""
+    """Returns the folder of the first name that exists, or the folder for `names[0]` if none exists."""
     for name in names:
         if (runs / name).exists():
             return runs / name
@@ -80,9 +80,9 @@ def run_folder(runs: Path, names: Sequence[str]) -> Path:
 
 
 def names_by_identity(recipe: Recipe, identity: Identity, code: CodeHashes | None = None) -> list[str]:
-    """Returns the name of a new run, and then the name that hashes the whole file of a user's activation.
+    """Returns the name for a new run, followed by the older name that hashes a custom activation's whole file.
 
-    With `code`, there is the one name with these hashes.
+    If `code` is given, returns only the name with these hashes.
     """
     if code:
         return [run_name(recipe, identity, code)]
@@ -95,9 +95,9 @@ def names_by_identity(recipe: Recipe, identity: Identity, code: CodeHashes | Non
 def run_names(
     recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None = None
 ) -> list[str]:
-    """Returns the names that the recipe's run on these tokens may have, that of a new run first.
+    """Returns the possible names of the recipe's run on these tokens, starting with the name for a new run.
 
-    A mixture also has spare names, in case a run with the wrong weights has taken its name.
+    A data mixture also gets fallback names, in case a run with the wrong mixture weights has taken its name.
     """
     identity = pretraining_identity(recipe, tokens.hash, set_facts)
     names = names_by_identity(recipe, identity, code)
@@ -109,41 +109,41 @@ def run_names(
 def candidate_names(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
 ) -> list[str]:
-    """Returns the names under which the recipe's run may be stored, that of a new run first.
+    """Returns the names under which the recipe's run may be stored, starting with the name for a new run.
 
-    If none is taken, a stored run that differs only in how often it saves is this run, and the last name is its name.
+    If none of them exists, appends the name of a stored run that differs only in its checkpoint interval, if any.
     """
-    names = _names_by_kept_code(recipe, runs, tokens, set_facts, code)
+    names = _names_by_stored_code(recipe, runs, tokens, set_facts, code)
     if any((runs / name).exists() for name in names):
         return names
     intervals = {stored.every_steps for stored in _hashed_by_runs(runs, name_prefix(recipe))}
     for every_steps in sorted(intervals - {recipe.checkpoint.every_steps}):
         as_stored = recipe.model_copy(update={"checkpoint": CheckpointSection(every_steps=every_steps)})
-        for name in _names_by_kept_code(as_stored, runs, tokens, set_facts, code):
-            # Without a state, it would start anew and record an interval that its name does not have.
+        for name in _names_by_stored_code(as_stored, runs, tokens, set_facts, code):
+            # Without a checkpoint, the run would restart from scratch and record an interval that its name lacks.
             if Run(runs / name).manifest is not None or RunWriter(runs / name).checkpoint.exists():
                 return [*names, name]
     return names
 
 
-def _names_by_kept_code(
+def _names_by_stored_code(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
 ) -> list[str]:
-    """Returns the recipe's `run_names`, corrected by the code that the stored runs have kept.
+    """Returns the recipe's `run_names`, adjusted by comparing the source code stored in existing runs.
 
-    A stored run's name may come from a hash that overlooked a statement. So a run that has kept this code is found
-    under that name, and one that has kept other code is passed over: a spare name takes the place of its name.
+    A stored run's name may come from an older hash that missed a statement. A run that stores the same code is added
+    under its own name. A run that stores different code is skipped, and a fallback name is used instead.
     """
     names = run_names(recipe, tokens, set_facts, code)
     if not user_files(recipe):
         return names
     code = dict(code or code_hashes(recipe))
     new_name, *earlier_names = names
-    spare_names = run_names(recipe, tokens, set_facts, code | {"name": "spare"})
-    names = [new_name, *spare_names, *earlier_names]
+    fallback_names = run_names(recipe, tokens, set_facts, code | {"name": "spare"})
+    names = [new_name, *fallback_names, *earlier_names]
 
     for name in (new_name, *sibling_runs(runs / new_name)):
-        with suppress(BadInput, KeyError):  # not begun, or damaged
+        with suppress(BadInput, KeyError):  # not started, or corrupted
             run = Run(runs / name)
             its_code = run.info["code"]
             if name not in names:
@@ -158,7 +158,7 @@ def _names_by_kept_code(
 
 
 def single_file_hashes(recipe: Recipe) -> dict[str, str]:
-    """Returns the `code_hashes` of a stored run that has kept each activation's file, and nothing that this reads."""
+    """Returns the `code_hashes` of a stored run that copied each activation's file but none of its dependencies."""
     hashes = code_hashes(recipe)
     for slot, spec in placement(recipe.model).items():
         if file := source_file(spec.name):
@@ -183,17 +183,17 @@ def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict
 
 
 def _rehashed(code: str, file: Path, name: str) -> str:
-    """Returns a code hash with the same tags, but for an activation that is this single file."""
+    """Returns the code hash of the activation in this single file, with the tags of `code`."""
     _, *tags = code.split(TAG)
     return TAG.join([definition_hash(file.read_bytes(), short_name(name)), *tags])
 
 
 def with_wrong_mixture_weights(runs: Path, names: Sequence[str], tokens: TokenData) -> set[str]:
-    """Returns those of the names whose stored run was trained with the mixture weights of another recipe."""
+    """Returns the names whose stored run was trained with the mixture weights of another recipe."""
     if "parts" not in tokens.facts:
         return set()
-    begun = [name for name in names if (runs / name / "run.json").is_file()]
-    return {name for name in begun if has_wrong_mixture_weights(Run(runs / name))}
+    started = [name for name in names if (runs / name / "run.json").is_file()]
+    return {name for name in started if has_wrong_mixture_weights(Run(runs / name))}
 
 
 def sibling_runs(folder: Path) -> list[str]:
@@ -208,7 +208,7 @@ def runs_with_prefix(runs: Path, prefix: str) -> list[str]:
 
 
 def has_run_before_check_of_copies(runs: Path, prefix: str) -> bool:
-    """Whether such a run is from 0.1.0, which trained activations that depend on more than the files that it kept."""
+    """Whether a run with this prefix is from 0.1.0, which did not check that a run's source copy was complete."""
     for name in runs_with_prefix(runs, prefix):
         with suppress(BadInput):
             if Run(runs / name).info["environment"]["actbench"] == "0.1.0":
@@ -242,7 +242,7 @@ def _prefix(name: str) -> str:
 
 
 class _Hashed(NamedTuple):
-    """What a stored run's name hashes, although a run that differs in it can be the same run."""
+    """Values that are hashed into a run's name, although runs that differ in them can be equivalent."""
 
     data_hash: str
     every_steps: int  # between checkpoints
@@ -251,12 +251,12 @@ class _Hashed(NamedTuple):
 def _hashed_by_runs(runs: Path, prefix: str) -> list[_Hashed]:
     found = []
     for name in runs_with_prefix(runs, prefix):
-        with suppress(BadInput, KeyError, ValueError):  # not begun, damaged, or of another version
+        with suppress(BadInput, KeyError, ValueError):  # not started, corrupted, or from another version
             found.append(_hashed_by(runs, name))
     return found
 
 
-@cache  # a study asks for every run, and a run's name fixes both
+@cache  # called for every run of a study; a run's name determines both values
 def _hashed_by(runs: Path, name: str) -> _Hashed:
     info = Run(runs / name).info
     saving = CheckpointSection.model_validate(info["recipe"].get("checkpoint", {}))
@@ -264,10 +264,10 @@ def _hashed_by(runs: Path, name: str) -> _Hashed:
 
 
 def finetuning_folder(runs: Path, name_without: Callable[[Collection[str]], str], unused: Collection[str]) -> Path:
-    """Returns the folder of a fine-tuning, whether or not it keeps its weights.
+    """Returns the folder of a fine-tuning run, whether or not the run keeps its weights.
 
-    `name_without` gives its name with some settings left out. A stored run's name may hash the settings that are
-    `unused`. A new run's leaves them out.
+    `name_without` returns the run's name with the given settings excluded from the hash. A stored run's name may hash
+    the `unused` settings, whereas a new run's name excludes them.
     """
     with_unused_settings = runs / name_without(["keep_weights"])
     if not unused or with_unused_settings.exists():
@@ -276,18 +276,18 @@ def finetuning_folder(runs: Path, name_without: Callable[[Collection[str]], str]
 
 
 def turns_clipping_off(runs: Path, settings: FinetuneSettings) -> bool:
-    """Whether `clip_norm` is left to its default, and that is no clipping in this folder."""
+    """Whether `clip_norm` is left at its default, and this runs folder keeps the old default of no clipping."""
     return "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve())
 
 
 @cache  # a study calls this once per run
 def predates_clipping(runs: Path) -> bool:
-    """Whether the folder has fine-tunings of a version that did not clip by default.
+    """Whether the folder has fine-tuning runs from a version that did not clip gradients by default.
 
     Such a folder keeps the old default, so that its runs are still found and new ones can be paired with them.
     """
     for record in runs.glob("*-s*-s*/run.json"):
-        with suppress(BadInput, KeyError):  # damaged, or of another kind
+        with suppress(BadInput, KeyError):  # corrupted, or not a fine-tuning run
             if "accumulate" not in Run(record.parent).info["finetune"]:  # a setting that came with the new default
                 return True
     return False
@@ -311,14 +311,14 @@ def corrected_faults(run: Run) -> list[str]:
 
 
 def _repeats_its_parent(run: Run) -> bool:
-    """Whether further training read the batches of an earlier training again, in their order."""
+    """Whether continued pre-training repeated the batches of an earlier run, in the same order."""
     if run.kind != "pretrain" or first_sequence(run.recipe):
         return False
     return sequences_read(run.recipe, run.info["data"], run.folder.parent) > 0
 
 
 def has_wrong_mixture_weights(run: Run) -> bool:
-    """Whether a mixture was trained with the weights of the recipe that had filled the cache, and not with its own."""
+    """Whether the run used the mixture weights of the recipe that filled the token cache, instead of its own."""
     if not run.info["data"].get("parts"):
         return False
     used_shares = [part["weight"] for part in run.info["data"]["parts"]]

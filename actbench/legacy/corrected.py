@@ -1,9 +1,10 @@
-"""Tells where a user's code is built or trained otherwise than in an earlier release.
+"""Detects custom code that is now built or trained differently than in an earlier release.
 
-There a new run's code hash has a tag, so that a stored run is not taken for it. All other runs keep their names.
+In that case, a new run's code hash gets a tag, so that an old run is not reused for it. Other runs keep their names.
 
-    CORRECTED   actbench 0.2 misread the code. A stored run without the tag is loaded with the option AS_RELEASED.
-    RESIZED     actbench 0.3 kept the defaults that give a block another size. So does a stored run without the tag.
+    CORRECTED   actbench 0.2 misinterpreted the code. A stored run without the tag is loaded with AS_RELEASED.
+    RESIZED     actbench 0.3 kept constructor defaults that give a block a different size. A stored run without the tag
+                is loaded with those defaults.
 """
 
 import functools
@@ -23,7 +24,7 @@ from actbench.nn.width import matched_block, needs_resizing, with_resized_blocks
 
 
 def as_trained(model: BertSection | GptSection, code: Mapping[str, str]) -> BertSection | GptSection:
-    """The model of a stored run that has these code hashes."""
+    """Returns the model section with which a stored run that has these code hashes was trained."""
     tags = TAG.join(code.values()).split(TAG)
     if CORRECTED not in tags:
         misread = {spec.name for slot, spec in placement(model).items() if slot in code and is_corrected(model, spec)}
@@ -38,7 +39,7 @@ def correction_tags(model: BertSection | GptSection, spec: ActivationSpec) -> li
 
 
 def is_corrected(model: BertSection | GptSection, spec: ActivationSpec) -> bool:
-    """Whether this activation of the model has another result than in actbench 0.2."""
+    """Whether this activation of the model gives a different result than in actbench 0.2."""
     cls: Any = get(spec.name)
     if AS_RELEASED in spec.options or not is_wrapped_module(cls):
         return False
@@ -53,9 +54,9 @@ def _as_released(spec: Spec) -> Spec:
     return spec.model_copy(update={AS_RELEASED: True})
 
 
-@functools.lru_cache  # a study asks for every run; `cls` is in the key because a user may edit the file
+@functools.lru_cache  # called for every run of a study; `cls` is in the key because a user may edit the file
 def _is_corrected_block(model: BertSection | GptSection, spec: ActivationSpec, cls: type) -> bool:
-    if needs_resizing(model, spec) or RESIZE in spec.options:  # that has a tag of its own
+    if needs_resizing(model, spec) or RESIZE in spec.options:  # resizing has its own tag
         spec = spec.model_copy(update={RESIZE: False})
     with observing():
         try:
@@ -63,10 +64,10 @@ def _is_corrected_block(model: BertSection | GptSection, spec: ActivationSpec, c
             released = matched_block(model, _as_released(spec))
         except BadInput:
             return True
-        return bool(now.switched_off) or not _is_called_alike(now, released) or not _has_plain_matrices(now)
+        return bool(now.switched_off) or not _has_same_arguments(now, released) or not _has_plain_matrices(now)
 
 
-def _is_called_alike(now: CustomBlock, released: CustomBlock) -> bool:
+def _has_same_arguments(now: CustomBlock, released: CustomBlock) -> bool:
     released_settings = released.blueprint.settings()
     for setting, value in now.blueprint.settings().items():
         name, _, key = setting.partition(".")
@@ -77,12 +78,12 @@ def _is_called_alike(now: CustomBlock, released: CustomBlock) -> bool:
 
 
 def _has_plain_matrices(custom: CustomBlock) -> bool:
-    """Whether it is as 0.2 took every block to be: all that has two axes is a matrix, and random unless constant."""
+    """Whether the block meets 0.2's assumptions: every 2-D parameter is a weight matrix, random unless constant."""
     parameters = dict(custom.block.named_parameters())
-    tables = {Matrix(name) for name, parameter in parameters.items() if parameter.ndim >= 2}
-    if list(custom.roles) not in (["up", "down"], ["gate", "up", "down"]) or set(custom.roles.values()) != tables:
+    matrices = {Matrix(name) for name, parameter in parameters.items() if parameter.ndim >= 2}
+    if list(custom.roles) not in (["up", "down"], ["gate", "up", "down"]) or set(custom.roles.values()) != matrices:
         return False
     if any(parameter.ndim > 2 for parameter in parameters.values()):
         return False
-    of_layers = [name for name in parameters if Matrix(name) in tables or name.endswith(".bias")]
+    of_layers = [name for name in parameters if Matrix(name) in matrices or name.endswith(".bias")]
     return custom.started_anew() == {name for name in of_layers if len(parameters[name].unique()) > 2}

@@ -1,7 +1,7 @@
-"""Four modules of actbench.experiments were in actbench.study, and runs record them under that path.
+"""Maps four modules of actbench.experiments to their former path in actbench.study, under which runs record them.
 
-A run keeps such an activation as a file of one line, `from actbench.study.found import raf_simple`. The run's name
-hashes that line, so new runs write it too.
+A run stores such an activation as a one-line file, `from actbench.study.found import raf_simple`. The run's name hashes
+that line, so new runs write the former path too.
 """
 
 RECORDED_AS = {
@@ -12,7 +12,7 @@ MOVED_TO = {recorded: module for module, recorded in RECORDED_AS.items()}
 
 
 def with_current_import(code: bytes) -> bytes:
-    """Returns a run's one-line file with the module's path of today. Any other code is returned as it is."""
+    """Rewrites a run's one-line file to import from the module's current path. Other code is returned unchanged."""
     for recorded, module in MOVED_TO.items():
         if code.startswith(f"from {recorded} import ".encode()):
             return code.replace(recorded.encode(), module.encode(), 1)

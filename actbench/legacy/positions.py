@@ -1,4 +1,4 @@
-"""The positions that further training keeps, and stored runs that kept only those of their own sequences."""
+"""Supports stored runs of continued pre-training that truncated the model's context length to `batch.length`."""
 
 from pathlib import Path
 
@@ -8,10 +8,10 @@ from actbench.store import Run, RunWriter
 
 
 def with_stored_positions(recipe: Recipe, folder: Path) -> Recipe:
-    """Returns the recipe with the positions of the weights that its folder has already, and warns if they are fewer.
+    """Returns the recipe with the context length of the weights already in its folder. Warns if that is shorter.
 
-    Up to 0.4.0, further training cut a model's positions to `batch.length`. Such a run has the name of one that keeps
-    them, because both train the same weights on the same batches.
+    Up to 0.4.0, continued pre-training truncated a model's positions to `batch.length`. Such a run has the same name as
+    a run that keeps all positions, because both train the same weights on the same batches.
     """
     run = Run(folder)
     has_weights = run.manifest is not None or RunWriter(folder).checkpoint.exists()

@@ -170,7 +170,7 @@ def test_benchmarks_share_a_page_as_in_make_bench(tmp_path):
         ("growth text --text-mb 1,1000000", "needs 4000.0 GB"),
         ("tricks bf61", "did you mean 'bf16'?"),
         ("tricks --width 20", "20 is not a multiple of 8"),
-        ("tricks masked-only --models gpt", "for bert alone"),
+        ("tricks masked-only --models gpt", "applies only to bert"),
         ("peers -o a.mdd", "cannot write '.mdd' files"),
         ("peers -o no/a.md", "no such folder"),
         ("peers glue-rte -o other.md", "has no place for the results"),
