@@ -1,8 +1,10 @@
-"""A trial is the study that `actbench try` plans and runs. run.py shows the whole course, and calls the others:
+"""A trial is the study that one call of `actbench try` plans and runs. Start at run.py, which calls the other modules:
 
-1. What is asked: defaults.py resolves the options into the trial of request.py, which has a mode (modes.py), models
-   (settings.py), two scales (scales.py) and a name (names.py).
-2. What is trained: checks.py refuses what cannot be compared, plan.py writes the study, and timing.py tells how long it
-   takes. lengths.py goes from a first look to long runs, and ladder.py from one size to the next.
-3. What came of it: results/.
+1. The request: defaults.py resolves the options into a `Trial` (request.py). It has a mode (modes.py), the models to
+   train (settings.py), an unscaled and a scale-matched recipe per activation (scales.py), and a name (names.py).
+2. Training: checks.py rejects invalid comparisons, plan.py writes the study, and timing.py estimates its duration.
+   lengths.py trains short and then long runs, and ladder.py trains one model size after another.
+3. Results: results/ has the verdicts, the advice, the tables and the figure.
+
+A *candidate* is an activation that the user wants a verdict on. A *rung* is one model size of `--ladder`.
 """

@@ -1,4 +1,4 @@
-"""Refuses a trial whose options contradict each other, or whose activations cannot be compared."""
+"""Rejects a trial whose options contradict each other, or whose activations cannot be compared."""
 
 from typing import Any
 
@@ -26,18 +26,20 @@ MAX_SIZES = 4
 
 
 def check_trial(trial: Trial) -> None:
-    """Raises BadInput before anything trains. Says how blocks were understood, and what can get no verdict."""
+    """Raises BadInput for an invalid trial. Logs how custom blocks are built, and warns if a verdict is impossible."""
     _check_ladder(trial)
     _check_options(trial)
     _check_activations(trial)
-    for index in range(1 if trial.mode is LADDER else len(trial.settings)):  # a ladder may never reach its higher rungs
+    for index in range(
+        1 if trial.mode is LADDER else len(trial.settings)
+    ):  # a ladder may stop before its larger models
         announce_setting(trial, index)
     if trial.seeds < ENOUGH_PAIRS and trial.mode is not LADDER:  # a ladder has a warning of its own
         log.warning(f"{trial.seeds} seeds are too few for a verdict (give --seeds {ENOUGH_PAIRS})")
 
 
 def announce_setting(trial: Trial, index: int) -> None:
-    """Says how blocks are built in this setting's model, and what to type for all that can get no verdict there."""
+    """Logs how custom blocks are built in this setting, and warns, with a remedy, of each unfair comparison."""
     setting = trial.settings[index]
     if setting.recipe.model in [recipe.model for recipe in trial.recipes[:index]]:
         return
@@ -46,10 +48,10 @@ def announce_setting(trial: Trial, index: int) -> None:
             log.info(line)
     baseline, *others = trial.scaled[index]
     for scaled in others:
-        title = "" if trial.mode.has_first_look else setting.title  # both lengths have one model
+        title = "" if trial.mode.has_first_look else setting.title  # short and long runs use the same model
         _warn_of_size(scaled, baseline, title)
         if index == 0 and scaled.has_biases and not baseline.has_biases:
-            reason = f"{scaled.activation} cannot be said to beat {baseline.activation}, since only it has biases"
+            reason = f"{scaled.activation} has biases that {baseline.activation} lacks, so a gain would not count"
             log.warning(f"{reason} ({bias_remedy(scaled.written.model)})")
 
 
@@ -73,7 +75,10 @@ def _size(scaled: Scaled) -> dict[str, Any]:
 
 
 def check_finished_runs(graph: Graph) -> None:
-    """Raises BadInput if a decoder that the trial would reuse sees later tokens. actbench 0.2 did not test that."""
+    """Raises BadInput if a finished GPT run that the trial would reuse sees future tokens.
+
+    Runs from actbench 0.2 were not checked for causality.
+    """
     for node in graph.nodes:
         plan = node.plan
         if not isinstance(plan, Plan) or not plan.code or plan.recipe.model.family != "gpt":
@@ -91,11 +96,11 @@ def check_finished_runs(graph: Graph) -> None:
 def _check_ladder(trial: Trial) -> None:
     if trial.mode is not LADDER:
         if trial.rungs is not None:
-            raise BadInput(Problem("counts the rungs of a ladder", "--rungs", hint="add --ladder"))
+            raise BadInput(Problem("applies only to a scaling ladder", "--rungs", hint="add --ladder"))
         return
-    if not trial.can_climb:
-        hint = f"leave out --recipe, and --set none of {', '.join(RUNG_KEYS)}; --sizes widens any recipe"
-        raise BadInput(Problem("has recipes of its own", "--ladder", hint=hint))
+    if not trial.is_first_rung:
+        hint = f"leave out --recipe and any --set of {', '.join(RUNG_KEYS)}; to widen any recipe, use --sizes"
+        raise BadInput(Problem("uses its own recipes", "--ladder", hint=hint))
     if trial.rungs is not None and not 1 <= trial.rungs <= 1 + len(HIGHER_RUNGS):
         raise BadInput(Problem(f"needs 1 to {1 + len(HIGHER_RUNGS)}, not {trial.rungs}", "--rungs"))
 
@@ -110,13 +115,13 @@ def _check_options(trial: Trial) -> None:
     if sum((trial.minutes is not None, trial.steps is not None, trial.sets("budget"))) > 1:
         raise BadInput("--minutes, --steps and --set budget all set the training length: give one of them")
     if trial.mode is THOROUGH and trial.minutes is not None:
-        raise BadInput(Problem("--thorough takes as long as it needs", "--minutes", hint="leave it out"))
+        raise BadInput(Problem("--thorough cannot be given a time limit", "--minutes", hint="leave it out"))
     if trial.mode is THOROUGH and trial.sizes > 1:
-        raise BadInput(Problem("--thorough has two sizes already", "--sizes", hint="leave it out"))
+        raise BadInput(Problem("--thorough already trains two model sizes", "--sizes", hint="leave it out"))
     if not trial.recipes[0].model.has_feed_forward:
         raise BadInput(Problem(NO_FEED_FORWARD, "--recipe", hint="a study with the axis model.attention compares it"))
     if trial.recipes[0].model.activation_scale == "matched":
-        key, message = "model.activation_scale", "try trains each activation both as written and matched"
+        key, message = "model.activation_scale", "try trains each activation both unscaled and scale-matched"
         raise BadInput(Problem(message, key=key, hint=f"--set {key}=as_written"))
 
 
@@ -127,9 +132,9 @@ def _check_activations(trial: Trial) -> None:
     for spec in others:
         if spec.name == baseline.name or short_name(spec.name) != short_name(baseline.name):
             continue
-        # Labels tell two files apart by a hash of their code. A built-in activation has none.
-        ours, theirs = (code_hash(each.name, options=each.options) for each in (spec, baseline))
-        if ours is None or theirs is None:
+        # Labels distinguish activations of the same name by a hash of their code, which a built-in one lacks.
+        own_hash, baseline_hash = (code_hash(each.name, options=each.options) for each in (spec, baseline))
+        if own_hash is None or baseline_hash is None:
             raise BadInput(Problem("it has the baseline's name", spec.name, hint="rename it in its file"))
-        if ours == theirs and spec.options == baseline.options:
+        if own_hash == baseline_hash and spec.options == baseline.options:
             raise BadInput(Problem(f"it has the same code as the baseline, {baseline.name}", spec.name))

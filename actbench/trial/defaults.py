@@ -1,4 +1,4 @@
-"""Resolves a command of `try` into one trial: its mode, its recipe and its margin."""
+"""Resolves the options of `try` into a trial's mode, recipe and margin."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -15,27 +15,27 @@ DEFAULT_OPTIMIZER = "muon"
 
 
 def resolved(
-    asked: Trial, *, recipe: Path | None = None, optimizer: str | None = None, margin: float | None = None
+    requested: Trial, *, recipe: Path | None = None, optimizer: str | None = None, margin: float | None = None
 ) -> Trial:
-    """The trial that these options mean. Raises BadInput if they contradict each other."""
+    """Returns the trial with its recipe and margin filled in. Raises BadInput if the options contradict each other."""
     if recipe and optimizer:
-        hint = f"with --recipe, give --set optimizer.kind={optimizer} and a rate that suits it"
-        raise BadInput(Problem("chooses one of try's own decoders", "--optimizer", hint=hint))
-    trial = replace(asked, recipe=shipped_name(recipe)) if recipe else _with_default_recipe(asked, optimizer)
+        hint = f"with --recipe, give --set optimizer.kind={optimizer} and a suitable learning rate"
+        raise BadInput(Problem("applies only to try's default GPT", "--optimizer", hint=hint))
+    trial = replace(requested, recipe=shipped_name(recipe)) if recipe else _with_default_recipe(requested, optimizer)
     if trial.mode is LADDER and trial.recipe in DECODERS.values():
-        raise BadInput(Problem("begins with the long runs", "--ladder", hint="leave out --recipe"))
-    if asked.quick and trial.mode is not QUICK:
+        raise BadInput(Problem("starts from the recipe of the long runs", "--ladder", hint="leave out --recipe"))
+    if requested.quick and trial.mode is not QUICK:
         hint = "leave out --recipe, --steps, --minutes, --set budget, --sizes, --thorough and --ladder"
-        raise BadInput(Problem("stops after the first look, which only the usual trial has", "--quick", hint=hint))
+        raise BadInput(Problem("stops after the short runs, which only the default mode has", "--quick", hint=hint))
     return replace(trial, margin=MARGIN if margin is None else margin)
 
 
-def _with_default_recipe(asked: Trial, optimizer: str | None) -> Trial:
-    """Unless its options choose the length or the models, the trial has short runs and then long runs."""
-    trial = _with_short_decoder(asked, optimizer)
+def _with_default_recipe(requested: Trial, optimizer: str | None) -> Trial:
+    """Returns the trial with a default recipe: short and long runs, unless options set the length or the models."""
+    trial = _with_short_decoder(requested, optimizer)
     kind = optimizer_of(trial.recipe)
     has_length = trial.steps is not None or trial.minutes is not None or trial.sets("budget")
-    if kind is None or (has_length and trial.mode is not LADDER):  # a ladder's minutes are those of the whole climb
+    if kind is None or (has_length and trial.mode is not LADDER):  # a ladder's minutes limit its sizes, not its steps
         return trial
     if trial.mode is ONE_LENGTH and trial.sizes == 1:
         return replace(trial, has_first_look=True)
@@ -43,7 +43,7 @@ def _with_default_recipe(asked: Trial, optimizer: str | None) -> Trial:
 
 
 def _with_short_decoder(trial: Trial, optimizer: str | None) -> Trial:
-    """The trial with the short recipe for that optimiser, or with a plainer one if --set does not suit it."""
+    """Returns the trial with the optimiser's short recipe, or with PLAIN_DECODER if --set is incompatible with that."""
     if optimizer is not None:
         if optimizer.lower() not in DECODERS:
             raise BadInput(Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=nearest(optimizer, DECODERS)))
@@ -53,8 +53,8 @@ def _with_short_decoder(trial: Trial, optimizer: str | None) -> Trial:
         return replace(trial, recipe=DECODERS[load_recipe(default.recipe, trial.changes).optimizer.kind])
     plain = replace(trial, recipe=PLAIN_DECODER)
     if trial.mode is LADDER or trial.quick or not _is_valid(plain):
-        return default  # whose error is reported later
-    log.log(NOTICE, f"training {plain.recipe}, because {default.recipe} cannot take what --set changes")
+        return default  # its error is reported later
+    log.log(NOTICE, f"training {plain.recipe}, because {default.recipe} is incompatible with your --set options")
     return plain
 
 

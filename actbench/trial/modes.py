@@ -1,4 +1,4 @@
-"""The ways in which `try` can compare activations. All that differs between them is in the table at the end."""
+"""The modes of `try`. Every difference between them is a field of `Mode`."""
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -8,24 +8,24 @@ from actbench.report.tables.table import Table
 from actbench.trial import settings
 from actbench.trial.results import conclusions, table
 from actbench.trial.results.advice import Conclusion
-from actbench.trial.results.conclusions import Findings
+from actbench.trial.results.conclusions import ActivationResults
 from actbench.trial.results.result import Result
 from actbench.trial.settings import DECODERS, LONG_DECODERS, Setting
 
 
 class Mode(NamedTuple):
-    """What a trial trains, and how it tells the result."""
+    """What a trial trains, and how it reports the results."""
 
-    option: str  # that asks for it; empty if there is none
-    decoders: Mapping[str, Path]  # by optimiser, for a command that gives neither a recipe nor a length
-    settings: Callable[[Setting, int], list[Setting]]  # from the first one, and the number of sizes or rungs
+    option: str  # the flag that selects this mode; empty if there is none
+    decoders: Mapping[str, Path]  # the default recipe per optimiser, if neither a recipe nor a length is given
+    settings: Callable[[Setting, int], list[Setting]]  # takes the first setting and the number of model sizes
     tables: Callable[[Sequence[Result], str, float, Sequence[str]], list[Table]]
-    conclusion: Callable[[Findings], Conclusion]
-    figure: str  # its file
-    varies_size: bool = False  # its settings are sizes of one model, and its figure has those on the x axis
-    has_first_look: bool = False  # its first setting gives no verdict, and it trains only the runs that one needs
-    has_trend: bool = False  # it ends with what becomes of a difference over its settings
-    tunes_rates: bool = False
+    conclusion: Callable[[ActivationResults], Conclusion]
+    figure: str  # the figure's file name
+    varies_size: bool = False  # the settings are sizes of one model, which are the figure's x axis
+    has_first_look: bool = False  # starts with short runs, then trains only the long runs that a verdict needs
+    has_trend: bool = False  # reports how the difference changes over the settings
+    tunes_lr: bool = False
 
 
 USUAL = Mode(
@@ -55,7 +55,7 @@ THOROUGH = Mode(
     conclusion=conclusions.of_controls,
     figure="thorough.svg",
     has_trend=True,
-    tunes_rates=True,
+    tunes_lr=True,
 )
 LADDER = Mode(
     option="--ladder",

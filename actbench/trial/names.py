@@ -1,4 +1,4 @@
-"""What names a trial. The same request must have the same name in every release, or it would not resume."""
+"""The hash in a trial's name. A request must get the same name in every release, or its trial would not resume."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -8,7 +8,8 @@ import yaml
 from actbench.config import Recipe
 from actbench.store import identity_hash
 
-# What some stored trials lack, and so is no part of a name while it is at its default. Every new one belongs here.
+# Keys and options that older stored trials lack. They are hashed only if they differ from their defaults, so that
+# those trials keep their names. Add every new key or option here.
 LATER_KEYS = (
     ("model", "attention_start"),
     ("model", "recency_bias"),
@@ -21,13 +22,13 @@ LATER_OPTIONS = ("block", "ladder", "has_first_look", "quick")
 
 
 def digest(options: Mapping[str, Any], recipe: Recipe) -> str:
-    """The hash of a trial's fields and of its first recipe."""
-    # The margin affects no run, so it is left out. A new name would measure again how many steps fit in `minutes`.
+    """Returns the hash of a trial's fields and its first recipe."""
+    # The margin affects no run, so it is not hashed. A new name would recalibrate how many steps fit in `minutes`.
     identity = {**options, "recipe": without_later_keys(recipe), "margin": None}
     for option in LATER_OPTIONS:
         if not identity[option]:
             del identity[option]
-    # A ladder is one study, however far it is climbed.
+    # A ladder is one study, however many of its rungs are trained.
     del identity["rungs"], identity["last_rungs"]
     if "ladder" in identity:
         del identity["minutes"]
@@ -35,7 +36,7 @@ def digest(options: Mapping[str, Any], recipe: Recipe) -> str:
 
 
 def without_later_keys(recipe: Recipe) -> str:
-    """The recipe as YAML, without those of the LATER_KEYS that are at their defaults."""
+    """Returns the recipe as YAML, without the LATER_KEYS that are at their defaults."""
     sections = recipe.model_dump(mode="json")
     changed = recipe.model_dump(exclude_defaults=True)
     del sections["finetuning"]  # a trial fine-tunes nothing

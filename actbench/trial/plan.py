@@ -13,11 +13,11 @@ from actbench.study.schema import RATE
 from actbench.trial.request import Trial
 from actbench.trial.scales import Scaled, label_among
 
-RATE_FACTORS = (0.5, 1, 2)  # of the recipe's learning rate: the grid that a thorough trial begins with
+LR_FACTORS = (0.5, 1, 2)  # times the recipe's learning rate: the initial grid of --thorough
 
 
 def write_study(trial: Trial, folder: Path) -> Path:
-    """Writes the study and its recipes. A thorough trial has a grid of learning rates."""
+    """Writes the study and its recipes, and returns the study's path. `--thorough` adds a grid of learning rates."""
     seeds = [trial.recipes[0].seed + n for n in range(trial.seeds)]
     folder.mkdir(parents=True, exist_ok=True)
     write_text(folder / "command.txt", f"{trial.command}\n")
@@ -26,9 +26,9 @@ def write_study(trial: Trial, folder: Path) -> Path:
         file = f"recipe-{number}.yaml"
         write_text(folder / file, dump(recipe))
         experiment: dict[str, object] = {"recipe": file}
-        if trial.mode.tunes_rates:
-            rates = [factor * recipe.optimizer.lr for factor in RATE_FACTORS]
-            experiment |= {"grid": {RATE: rates}, "extend_grid": True, "interpolate_grid": True}
+        if trial.mode.tunes_lr:
+            learning_rates = [factor * recipe.optimizer.lr for factor in LR_FACTORS]
+            experiment |= {"grid": {RATE: learning_rates}, "extend_grid": True, "interpolate_grid": True}
         written = [trial.specs[each.activation].model_dump() for each in scaled]
         axes = {"seed": seeds, "model.activation": written}
         experiments.append({**experiment, "axes": axes})
@@ -36,13 +36,13 @@ def write_study(trial: Trial, folder: Path) -> Path:
         if matched:
             axes = {"seed": seeds, "model.activation": matched, "model.activation_scale": ["matched"]}
             experiments.append({**experiment, "axes": axes})
-        if not trial.mode.has_first_look:  # which may never train the rescaled baseline
+        if not trial.mode.has_first_look:  # the default trial may never train the scale-matched baseline
             comparisons += [pair for pair in _matched_pairs(scaled) if pair not in comparisons]
     baseline, *others = trial.specs
     study = {
         "name": folder.name,
         "title": f"Is {' or '.join(others)} better than {baseline}?",
-        "note": f"{_first_look(trial)} {_disguises(trial.scaled[0])}".strip(),
+        "note": f"{_short_runs_note(trial)} {_rescaling_note(trial.scaled[0])}".strip(),
         "baseline": label_among(trial.scaled[0][0].written, trial.scaled[0]),
         "margin": trial.margin,
         "comparisons": comparisons,
@@ -54,27 +54,33 @@ def write_study(trial: Trial, folder: Path) -> Path:
     return folder / "study.yaml"
 
 
-def _first_look(trial: Trial) -> str:
-    """A report tests both lengths alike, so it must say which of them counts."""
+def _short_runs_note(trial: Trial) -> str:
+    """Returns a note on which run length gives the verdict, because the report tests short and long runs alike."""
     if not trial.mode.has_first_look:
         return ""
     first, *long = (recipe.name for recipe in trial.recipes)
-    verdict = f"The verdict is that of {long[0]}." if long else "It gives no verdict."
-    return f"{first} is only a first look, where a lead may be a head start. {verdict}"
+    verdict = f"The verdict comes from {long[0]}." if long else "They give no verdict."
+    return f"The runs of {first} are short, and an early gain may fade. {verdict}"
 
 
-def _disguises(scaled: Sequence[Scaled]) -> str:
-    """Says which activations are another one rescaled. They have no matched runs, so no table of the report does."""
+def _rescaling_note(scaled: Sequence[Scaled]) -> str:
+    """Returns a note on activations that are rescaled versions of another activation.
+
+    They have no scale-matched runs of their own, so no table in the report shows this.
+    """
     sentences = []
     for each in scaled:
         if each.same_as is not None:
-            disguise, original = label_among(each.written, scaled), label_among(each.same_as.written, scaled)
-            sentences.append(f"{disguise} is {original} at another scale: only that sets their results apart.")
+            rescaled, original = label_among(each.written, scaled), label_among(each.same_as.written, scaled)
+            sentences.append(f"{rescaled} is a rescaled {original}, so any difference between them is due to scale.")
     return " ".join(sentences)
 
 
 def _matched_pairs(scaled: Sequence[Scaled]) -> list[dict[str, str]]:
-    """Where matching changes the baseline, the activations that it leaves as they are meet its matched runs too."""
+    """Returns the extra comparisons that are needed if scale matching changes the baseline.
+
+    Each activation that scale matching leaves unchanged is then also compared with the scale-matched baseline.
+    """
     baseline, *others = scaled
     if not is_scaled(baseline.matched.model):
         return []

@@ -1,4 +1,4 @@
-"""What `actbench try` is asked for: the activations, and the recipes in which they are compared."""
+"""The request behind one call of `actbench try`: the activations, and the recipes in which they are compared."""
 
 import json
 import re
@@ -24,23 +24,26 @@ from actbench.trial.names import digest
 from actbench.trial.scales import Scaled, at_both_scales
 from actbench.trial.settings import PLAIN_DECODER, Setting, budget_of, optimizer_of
 
-VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # of a run whose length is not its recipe's
+VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # the validation schedule if --steps or --minutes sets the length
 # An override applies to every rung of a ladder, and no value of these keys suits them all.
 RUNG_KEYS = ("name", "model.n_layers", "model.d_model", "model.d_ff", "budget.minutes", "optimizer.muon_lr")
 
 
 @dataclass(frozen=True)
 class Trial:
-    """Activations to compare with `against`, whose first entry is the baseline.
+    """A comparison of `activations` with `against`, whose first entry is the baseline.
 
-    Each model trains for `steps`, or for as many as fit into `minutes`, or else by the recipe's own budget. Each of the
-    `sizes` is twice as wide as the last. `changes` are recipe overrides, as "key=value". A `thorough` trial tunes the
-    learning rate of each activation, and also trains longer, wider and with the other optimiser. With `block`, the
-    user's `activations` are whole feed-forward blocks, and so are those of `against` that look like one. A
-    `ladder` trains ever larger models by their own budgets: that many `rungs`, or as many as fit into `minutes`.
-    The usual trial `has_first_look`: `recipe` gives that, and long runs follow unless it is `quick`.
+    Each model trains for `steps`, or for as many steps as fit into `minutes`, or else for the recipe's own budget.
+    There are `sizes` models, each twice as wide as the previous one. `changes` are recipe overrides, as "key=value".
+    With `block`, the user's `activations` are whole feed-forward blocks, and so are the entries of `against` that look
+    like blocks.
 
-    Those four flags are part of a trial's name. All other code asks for its `mode`.
+    Four flags select the mode. `thorough` tunes each activation's learning rate, and also trains longer, wider and with
+    the other optimiser. `ladder` trains increasingly large models, each for its own budget: `rungs` of them, or as many
+    as fit into `minutes`. `has_first_look` marks the default trial, in which `recipe` gives the short runs, and long
+    runs follow unless `quick` is set.
+
+    These flags are hashed into the trial's name. All other code should read `mode` instead.
     """
 
     activations: tuple[str, ...]
@@ -55,14 +58,14 @@ class Trial:
     margin: float = MARGIN
     block: bool = False
     ladder: bool = False
-    rungs: int | None = None  # None until the climb is planned: `settings` then has only the first
-    last_rungs: tuple[tuple[str, int], ...] = ()  # of the activations that have stopped climbing, by their texts
+    rungs: int | None = None  # None until the ladder is planned; until then `settings` has only the first rung
+    last_rungs: tuple[tuple[str, int], ...] = ()  # (activation as typed, its last rung) for each stopped activation
     has_first_look: bool = False
     quick: bool = False
 
     @cached_property
     def mode(self) -> Mode:
-        """What the flags amount to. Raises BadInput if they contradict each other."""
+        """The mode that the flags select. Raises BadInput if they contradict each other."""
         if self.ladder and (self.thorough or self.sizes > 1):
             raise BadInput("--ladder, --thorough and --sizes all choose the models: give one of them")
         if self.has_first_look:
@@ -72,7 +75,7 @@ class Trial:
         return THOROUGH if self.thorough else ONE_LENGTH
 
     def in_mode(self, mode: Mode) -> "Trial":
-        """The trial with the flags of another mode. A ladder begins with the long runs."""
+        """Returns the trial with the flags of another mode. A ladder starts from the recipe of the long runs."""
         kind = optimizer_of(self.recipe)
         return replace(
             self,
@@ -98,7 +101,7 @@ class Trial:
 
     @cached_property
     def settings(self) -> list[Setting]:
-        """The models in which the activations are compared. The first is the recipe as it is."""
+        """The models in which the activations are compared. The first is the trial's own recipe."""
         first = Setting(self.recipe, tuple(self._first_changes()))
         return self.mode.settings(first, self.rungs or self.sizes)
 
@@ -109,7 +112,7 @@ class Trial:
 
     @cached_property
     def scaled(self) -> list[list[Scaled]]:
-        """For each setting, the activations as written and at GELU's scale, the baseline first."""
+        """For each setting, every activation's unscaled and scale-matched recipe, the baseline first."""
         by_setting = []
         for index, setting in enumerate(self.settings):
             stopped = {text for text, last_rung in self.last_rungs if last_rung <= index}
@@ -121,37 +124,40 @@ class Trial:
 
     @property
     def has_exchange_rate(self) -> bool:
-        """Whether the baseline also trains on a smaller budget, which tells what a difference is worth in tokens."""
+        """Whether the baseline also trains on a smaller budget, to convert loss differences into training tokens."""
         if self.mode is not ONE_LENGTH:
             return False
         return self.seeds >= ENOUGH_PAIRS and not why_not_shortened(self.recipes[0])
 
     @property
-    def can_climb(self) -> bool:
-        """Whether its model is the first rung of the ladder."""
+    def is_first_rung(self) -> bool:
+        """Whether the trial's model is the first rung of the ladder."""
         if optimizer_of(self.recipe) is None:
             return False
         overrides = apply_overrides(Source({}), self.changes)
         return not any(key in RUNG_KEYS for key, _ in flat(overrides.data))
 
     @property
-    def asked_about(self) -> list[str]:
-        """The activations that get advice: neither the baseline, nor those that are only there for reference."""
+    def candidates(self) -> list[str]:
+        """The activations that get advice. Excludes the baseline and the other entries of `against`."""
         _baseline, *others = self.specs
         return [text for text in others if text in self.activations]
 
     @property
-    def climbers(self) -> list[str]:
-        """Those that were asked about, and have not stopped on a rung."""
-        return [text for text in self.asked_about if text not in dict(self.last_rungs)]
+    def remaining_candidates(self) -> list[str]:
+        """The candidates that have not been stopped on a rung of the ladder."""
+        return [text for text in self.candidates if text not in dict(self.last_rungs)]
 
     @property
     def keeps_validation_interval(self) -> bool:
-        """The decoders of `try` keep theirs at any length: a dozen validations would take a fifth of their time."""
+        """Whether the recipe's validation interval is kept when the number of steps changes.
+
+        It is kept for the default GPTs of `try`, where twelve validations would take a fifth of the time.
+        """
         return self.recipe == PLAIN_DECODER or optimizer_of(self.recipe) is not None
 
     def sets(self, key: str) -> bool:
-        """Whether `changes` set this key, or one within it."""
+        """Whether `changes` set this key, or a key nested in it."""
         return any(f"{_key(change)}.".startswith(f"{key}.") for change in self.changes)
 
     @property
@@ -192,7 +198,7 @@ class Trial:
     def _first_changes(self) -> list[str]:
         if self.steps is None:
             return list(self.changes)
-        # These runs get a name of their own, or "gpt-nano-gelu-s0" would no longer name the recipe's own run.
+        # Rename these runs, or a prefix such as "gpt-nano-gelu-s0" would no longer identify the recipe's own run.
         changes = [*self.changes, *budget_of(self.steps)]
         changes.append(f"name={load_recipe(self.recipe, changes).name}-try")
         if self.keeps_validation_interval:

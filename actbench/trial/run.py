@@ -1,4 +1,4 @@
-"""`actbench.try_activations`, which is `actbench try` for Python: plan a trial, train it as a study, and sum it up."""
+"""`actbench.try_activations`, the Python form of `actbench try`: plans a trial, trains it, and summarises it."""
 
 import shlex
 import sys
@@ -28,7 +28,7 @@ from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.training.plan import Plan
 from actbench.trial.checks import announce_setting, check_finished_runs, check_trial
 from actbench.trial.defaults import resolved
-from actbench.trial.ladder import OWN_TEXT, lack_of_text, reach, rungs_begun, unsaved_study, without_losers
+from actbench.trial.ladder import OWN_CORPUS, corpus_problem, reach, stored_rungs, unsaved_study, without_losers
 from actbench.trial.lengths import announce_time, train_both_lengths
 from actbench.trial.modes import LADDER
 from actbench.trial.plan import write_study
@@ -41,7 +41,7 @@ from actbench.trial.timing import Machine, fitted_to_minutes, seconds_left
 
 @dataclass(frozen=True)
 class TrialProgress:
-    """How many of a trial's runs are finished, and the tables of their results. `failure` is that of the last run."""
+    """A trial's number of finished runs and its tables so far. `failure` is the latest run's error, if it failed."""
 
     finished: int
     total: int
@@ -75,14 +75,17 @@ def try_activations(
     folder: str | Path | None = None,
     on_progress: Callable[[TrialProgress], None] | None = None,
 ) -> TrialSummary:
-    """Trains activations in pairs with a baseline, briefly and then for long, and says which is better.
+    """Compares activations with a baseline in runs that are paired by seed, and says which is better.
 
-    An activation is a name, as "relu2" or "raf(degrees=[3, 2])", or is in a file, as "mine.py:MyAct". The first of
-    `against` is the baseline. The other arguments are the options of `actbench try`: `changes` are those of `--set`, as
-    "optimizer.lr=1e-3", and `folder` holds the runs. `on_progress` takes the place of the line that each run logs.
+    By default, it trains short runs for an early result, and then long runs for the verdict.
 
-    Finished runs are reused, so the same call resumes. Raises BadInput before anything trains. A run that fails raises
-    nothing: it is listed in the summary's `failed`.
+    An activation is a name, such as "relu2" or "raf(degrees=[3, 2])", or is in a file, such as "mine.py:MyAct". The
+    first entry of `against` is the baseline. The other arguments are the options of `actbench try`: `changes` are the
+    overrides of `--set`, such as "optimizer.lr=1e-3", and `folder` holds the runs. If `on_progress` is given, it is
+    called after each run instead of logging a line.
+
+    Finished runs are reused, so repeating a call resumes it. Invalid arguments raise BadInput before any training. A
+    failed run raises no exception, and is listed in the summary's `failed`.
     """
     trial = Trial(
         activations=_names(activations, "activations"),
@@ -113,9 +116,9 @@ def try_activations(
             summary = _train_in_stages(*plan_trial(trial, machine), machine, on_progress)
         else:
             summary = _train(*plan_trial(trial, machine), machine, on_progress)
-    if trial.mode is not LADDER:  # which draws its figure after each rung
+    if trial.mode is not LADDER:  # a ladder has already drawn its figure after each rung
         summary = summary.with_figure(runs / trial.name)
-    if machine.is_local:  # a cluster's login node is no place to run a model
+    if machine.is_local:  # do not run a model on a cluster's login node
         summary = summary.with_units(runs / trial.name)
     return replace(summary, site=site)
 
@@ -141,9 +144,9 @@ def plan_trial(trial: Trial, machine: Machine) -> tuple[Trial, Path]:
 def _train(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
     graph = on_one_text(open_study(file, machine.runs))
     check_finished_runs(graph)
-    if trial.mode.tunes_rates:
+    if trial.mode.tunes_lr:
         time = duration(seconds_left(trial, graph, machine))
-        extended = "and more if a grid of rates must be extended"
+        extended = "or longer if a grid of learning rates must be extended"
         log.info(f"this takes about {time} with {plural(machine.jobs, 'run')} at a time, {extended}")
     _announce(trial, graph)
     task_ended = log.info if on_progress is None else _Watcher(trial, graph, on_progress)
@@ -157,7 +160,7 @@ def _summary(trial: Trial, graph: Graph, outcome: Outcome) -> TrialSummary:
 
 
 def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
-    """The usual trial. Its report is written once, of the runs that its stages have asked for."""
+    """Trains the default trial. The report is written once at the end, and covers only the runs that were needed."""
     study = on_one_text(open_study(file, machine.runs))
     check_finished_runs(study)
     if machine.is_local:
@@ -167,9 +170,9 @@ def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: On
     needed = train_both_lengths(trial, study, machine, partial(_train_nodes, trial, machine, on_progress))
     outcome = run_study(needed, machine.open_launcher(machine.runs, study.folder))  # only the report is left to do
     results = trial_results(trial, needed)
-    first_look = [result for result in results if result.setting == trial.settings[0].title]
+    short_results = [result for result in results if result.setting == trial.settings[0].title]
     longest = {result.text: result for result in results}
-    return TrialSummary(trial, study.study.baseline, list(longest.values()), outcome, first_look=first_look)
+    return TrialSummary(trial, study.study.baseline, list(longest.values()), outcome, first_look=short_results)
 
 
 def _train_nodes(
@@ -188,7 +191,7 @@ def _train_nodes(
 
 
 def _climb(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
-    """Adds one rung after another to the study, so that each verdict can decide what goes on."""
+    """Trains the ladder one rung at a time, so that each verdict decides which activations continue."""
     check_trial(trial)
     n_rungs, obstacle = reach(trial, machine)
     for rung in range(1, n_rungs + 1):
@@ -200,22 +203,24 @@ def _climb(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> Tr
             if result.setting == trial.settings[-1].title and not result.is_baseline:
                 log.info(f"rung {rung}, {result.setting}: {row_in_words(result, summary.baseline)}")
         trial = without_losers(trial, summary.results)
-        if not trial.climbers:
+        if not trial.remaining_candidates:
             obstacle = ""
             break
-        if rung < n_rungs and (lack := lack_of_text(replace(trial, rungs=rung + 1), machine.runs)):
-            obstacle = f"Rung {rung + 1} {lack}."
+        if rung < n_rungs and (problem := corpus_problem(replace(trial, rungs=rung + 1), machine.runs)):
+            obstacle = f"Rung {rung + 1} {problem}."
             break
-    if rung < rungs_begun(trial, machine.runs):
-        stale = "The report and the figure are those of an earlier, higher climb, with the code that it had."
+    if rung < stored_rungs(trial, machine.runs):
+        stale = (
+            "The report and the figure are from an earlier ladder with more rungs, and reflect the code at that time."
+        )
         obstacle = f"{stale} {obstacle}".rstrip()
     return replace(summary, trial=trial, next_rung=obstacle)
 
 
 def _train_rung(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
-    """Trains up to the trial's top rung. The study, the report and the figure of a higher climb stay as they are."""
+    """Trains up to the trial's top rung. Keeps the study, report and figure of an earlier ladder with more rungs."""
     folder = machine.runs / trial.name
-    if len(trial.settings) >= rungs_begun(trial, machine.runs):
+    if len(trial.settings) >= stored_rungs(trial, machine.runs):
         return _train(trial, write_study(trial, folder), machine, on_progress).with_figure(folder)
     graph = on_one_text(unsaved_study(trial, machine.runs))
     check_finished_runs(graph)
@@ -234,7 +239,7 @@ def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:
 
 
 def _site_options(launcher: str, options: Mapping[str, str], jobs: int | None, runs: Path) -> str:
-    """The options that were given for this machine or cluster. They are kept out of the command that others repeat."""
+    """Returns the machine-specific options, which are left out of the command that reproduces the trial."""
     words = [] if launcher == "local" else ["--launcher", launcher]
     for key, value in options.items():
         words += ["--launcher-set", f"{key}={value}"]
@@ -247,9 +252,9 @@ def _site_options(launcher: str, options: Mapping[str, str], jobs: int | None, r
 
 @contextmanager
 def _without_calling_script(trial: Trial) -> Iterator[None]:
-    """Hides the user's script from multiprocessing, which would run it again in every job, and so start another trial.
+    """Hides the user's script from multiprocessing, which would rerun it in every worker and start another trial.
 
-    The script stays if it defines one of the activations. It then needs `if __name__ == "__main__":`.
+    The script is not hidden if it defines one of the activations. It then needs `if __name__ == "__main__":`.
     """
     script = sys.modules["__main__"]
     is_needed = any(get(spec.name).__module__ == "__main__" for spec in trial.specs.values())
@@ -262,11 +267,12 @@ def _without_calling_script(trial: Trial) -> Iterator[None]:
 
 
 def _announce(trial: Trial, graph: Graph) -> None:
-    """Says what will be trained."""
-    scales = "as written and at GELU's scale"
+    """Logs what will be trained."""
+    scales = "unscaled and scale-matched"
     log.info(f"training {len(graph.nodes)} models: {join(trial.specs)}, {scales}, with {trial.seeds} seeds each")
     if graph.shorter_ids:
-        log.info(f"{len(graph.shorter_ids)} of them train the baseline for less long, to tell what a gain is worth")
+        purpose = "to convert a gain into training tokens"
+        log.info(f"{len(graph.shorter_ids)} of them train the baseline for fewer steps, {purpose}")
     _describe_models(trial, graph)
 
 
@@ -282,10 +288,10 @@ def _describe_models(trial: Trial, graph: Graph) -> None:
         if recipe.total_steps:
             facts.append(f"trained on {count(recipe.total_steps * recipe.tokens_per_step)} tokens")
         log.info(f"{recipe.name}: {', '.join(facts)}")
-        passes = (planned["tokens"] or 0) / planned["training_tokens_available"]
-        if passes > 1:
-            hint = f"{OWN_TEXT} trains on more" if recipe.corpus.source == "builtin" else "give it more text"
-            log.warning(f"{recipe.name} makes {passes:.2f} passes over its text ({hint})")
+        epochs = (planned["tokens"] or 0) / planned["training_tokens_available"]
+        if epochs > 1:
+            hint = f"for more data, give {OWN_CORPUS}" if recipe.corpus.source == "builtin" else "use a larger corpus"
+            log.warning(f"{recipe.name} trains for {epochs:.2f} epochs, so its corpus repeats ({hint})")
 
 
 class _Watcher:

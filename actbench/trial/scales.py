@@ -1,4 +1,4 @@
-"""Decides which runs show each activation of a trial at GELU's scale. Runs that would be equal are trained once."""
+"""Plans each activation's scale-matched runs. Activations that are equal after scale matching share their runs."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -15,30 +15,31 @@ from actbench.training.block_notes import feed_forward_has_biases
 from actbench.training.identity import code_hashes
 
 MATCHED = "model.activation_scale=matched"
-NOT_MATCHED = "this recipe fixes the scale of its initial weights, so it is not matched"
+NOT_MATCHED = "this recipe fixes the scale of its initial weights, so the activation is not scale-matched"
 
 
 @dataclass(frozen=True)
 class Scaled:
-    """An activation in one setting, by its command-line text: its recipe as `written`, and as `matched`.
+    """An activation (as it was typed) in one setting, with its unscaled (`written`) and scale-matched recipe.
 
-    If it is then the same function as another activation of the trial, `same_as` is that one, whose runs stand for it.
+    If scale matching makes it equal to another activation of the trial, `same_as` is that activation, and the two share
+    their scale-matched runs.
     """
 
     activation: str
     written: Recipe
     matched: Recipe
     same_as: "Scaled | None" = None
-    caveat: str = ""  # where the rule of matching does not apply
+    caveat: str = ""  # why the scale could not be fully matched; empty if it could
 
     @property
     def trained(self) -> Recipe:
-        """The recipe of the runs that show it at GELU's scale."""
+        """The recipe of the runs that give its scale-matched result."""
         return self.matched if self.same_as is None else self.same_as.matched
 
     @property
     def scale(self) -> Scale:
-        """The constants that bring it to GELU's scale."""
+        """The constants that match the activation to GELU's scale."""
         constants = self.matched.model.activation.matched_scale
         return UNSCALED if constants is None else Scale(constants.input, constants.output)
 
@@ -49,14 +50,15 @@ class Scaled:
 
     @property
     def needs_runs(self) -> bool:
-        """Whether it must be trained once more, at GELU's scale."""
+        """Whether the activation needs scale-matched runs of its own."""
         return self.same_as is None and is_scaled(self.matched.model)
 
 
 def at_both_scales(texts: Iterable[str], recipe_of: Callable[..., Recipe]) -> dict[str, Scaled]:
-    """Each activation by its text. An earlier one stands for later ones that are the same function once scaled.
+    """Returns each activation's recipes, keyed by the activation as it was typed.
 
-    `recipe_of` takes an activation's text and further changes, as "key=value".
+    An activation that equals an earlier one after scale matching reuses the earlier one's runs. `recipe_of` takes an
+    activation as it was typed, and further overrides as "key=value".
     """
     scaled: dict[str, Scaled] = {}
     for text in dict.fromkeys(texts):
@@ -72,27 +74,27 @@ def at_both_scales(texts: Iterable[str], recipe_of: Callable[..., Recipe]) -> di
 
 
 def placed(recipe: Recipe) -> dict[str, ActivationSpec]:
-    """The activation of each slot as a run records it, so that two spellings or two copies of a file are equal."""
+    """Returns each activation site's spec as a run records it, so that spellings and copies of a file compare equal."""
     return placement(as_recorded(recipe).model)
 
 
 def label_among(recipe: Recipe, scaled: Iterable[Scaled]) -> str:
-    """The label that the recipe's runs will have in the report of these activations."""
+    """Returns the label that the recipe's runs will have in a report on these activations."""
     others = [other for each in scaled for other in (each.written, each.trained)]
     return planned_labels((each, code_hashes(each)) for each in (recipe, *others))[0]
 
 
 def _are_equal(first: Recipe, second: Recipe) -> bool:
-    """Whether matching has made two recipes' activations the same function in every slot."""
-    if not is_scaled(first.model) and not is_scaled(second.model):  # both are trained as written anyway
+    """Whether scale matching has made two recipes' activations the same function at every activation site."""
+    if not is_scaled(first.model) and not is_scaled(second.model):  # both are trained unscaled anyway
         return False
     width_of = widths(first.model)
     if width_of != widths(second.model):
         return False
-    for (slot, ours), theirs in zip(placement(first.model).items(), placement(second.model).values(), strict=True):
+    for (slot, spec), other in zip(placement(first.model).items(), placement(second.model).values(), strict=True):
         width = width_of[slot]
-        if ours != theirs and (ours.is_block or theirs.is_block):
+        if spec != other and (spec.is_block or other.is_block):
             return False
-        if ours != theirs and not are_same_function(create_scaled(ours, width), create_scaled(theirs, width), width):
+        if spec != other and not are_same_function(create_scaled(spec, width), create_scaled(other, width), width):
             return False
     return True

@@ -1,4 +1,4 @@
-"""Times a few steps on the machine, to tell how long a trial takes, or how many steps fit into its minutes."""
+"""Times a few training steps, to estimate how long a trial takes or how many steps fit into its minutes."""
 
 import logging
 import math
@@ -34,11 +34,11 @@ from actbench.trial.request import VALIDATIONS, Trial
 
 TIMED_STEPS, MIN_STEPS = 40, 100
 START_S, REPORT_S = 3.0, 20.0  # to start and save a run; to write the report
-COMPILED_FROM = 60  # minutes: below this, compiling takes a large share of the budget that the timed steps miss
+COMPILED_FROM = 60  # minutes; in a shorter budget, compiling takes a large share that the timed steps do not show
 PLANNED = 0.9  # fraction of the budget to plan for: a machine is not always as fast as measured
-# Compiled, the decoder of `try` takes this share of a step's time, after compiling for as long as this many steps.
+# For the default GPT: a compiled step's time relative to an eager step, and the compile time in eager steps.
 COMPILED_SHARE, COMPILING_STEPS = 0.7, 250
-# A higher rung's steps are long, so few will do.
+# The ladder's larger models have slow steps, so timing a few is enough.
 RUNG_TIMING = ("logging.every_steps=2",)
 TIMED_RUNG_STEPS = 8
 
@@ -47,7 +47,7 @@ Timed = Sequence[tuple[Recipe, float]]  # seconds per step
 
 @dataclass(frozen=True)
 class Machine:
-    """Where a trial trains: the folder of runs, the launcher, and how many runs that trains at a time."""
+    """Where a trial trains: the runs folder, the launcher, and the number of parallel runs."""
 
     runs: Path
     open_launcher: Callable[[Path, Path], Launcher]  # takes the runs folder and the study folder
@@ -56,7 +56,7 @@ class Machine:
     open_with_jobs: Callable[[int, Path, Path], Launcher] | None = None  # None if the number of jobs is given
 
     def fitted_to(self, recipes: Sequence[Recipe]) -> "Machine":
-        """The machine with as many jobs as suit these recipes, unless their number is given."""
+        """Returns the machine with a number of parallel runs that suits these recipes, unless the user has set it."""
         if self.open_with_jobs is None:
             return self
         jobs = default_jobs(recipes)
@@ -64,7 +64,7 @@ class Machine:
 
 
 def fitted_to_minutes(trial: Trial, machine: Machine) -> Trial:
-    """Returns the trial with the steps that fit into its minutes, if it has any. Raises BadInput for too few.
+    """Converts the trial's `minutes`, if given, into `steps`. Raises BadInput if too few steps fit.
 
     The step count is calibrated once, so the same command resumes, and reuses the baseline's runs after a change to an
     activation.
@@ -94,7 +94,7 @@ def _train_briefly(trial: Trial, machine: Machine, steps: int) -> Timed:
     def ended(task: Task, result: TaskResult) -> list[Task]:
         if result.failure is not None:
             failures.append(f"{task.title}: {result.failure}")  # without its log, which is deleted with the folder
-            if not Run(graph.runs / task.run_ids[0]).diverged:  # another scale or rate may still train
+            if not Run(graph.runs / task.run_ids[0]).diverged:  # it may train at another scale or learning rate
                 raise RunFailed(failures[-1])
         return []
 
@@ -115,7 +115,7 @@ def _train_briefly(trial: Trial, machine: Machine, steps: int) -> Timed:
 
 
 def _shorter_baselines(timed: Timed) -> Timed:
-    """Counts each model's shorter run of the baseline as one of full length with cheaper steps."""
+    """Times each model's shorter baseline run as a full-length run with proportionally faster steps."""
     by_model = grouped(timed, lambda each: each[0].name)
     baselines = [of_model[0] for of_model in by_model.values()]  # a study begins with its baseline
     return [(recipe, SHORTER * seconds) for recipe, seconds in baselines]
@@ -129,9 +129,9 @@ def _validation_steps(recipe: Recipe) -> float:
 def steps_that_fit(
     timed: Timed, seeds: int, jobs: int, minutes: float, spent_s: float, validations: int | None = VALIDATIONS
 ) -> int:
-    """How many steps all seeds of the timed recipes can take in the time left. Raises BadInput for too few.
+    """Returns how many steps every seed of the timed recipes can train in the time left. Raises BadInput for too few.
 
-    Each run has that many `validations`, or else as many as its recipe asks for.
+    Each run validates `validations` times, or at its recipe's interval if that is None.
     """
     turns = math.ceil(seeds * len(timed) / jobs) / PLANNED
     step_s = turns * fmean(seconds for _, seconds in timed)
@@ -149,19 +149,19 @@ def steps_that_fit(
 
 
 def seconds_left(trial: Trial, graph: Graph, machine: Machine) -> float:
-    """How long the unfinished runs of a trial's study take."""
+    """Estimates the time of the unfinished runs of a trial's study."""
     by_model = {recipe.name: _seconds_of_run(trial, index, machine) for index, recipe in enumerate(trial.recipes)}
     unfinished = [node for node in graph.nodes if node.best is None or node.run.manifest is None]
     return sum(by_model[node.model] for node in unfinished) / machine.jobs
 
 
 def runs_of_setting(trial: Trial, index: int) -> int:
-    """How many runs a setting has, if it has no grid."""
+    """Returns the number of runs in a setting, not counting a learning-rate grid."""
     return trial.seeds * sum(1 + each.needs_runs for each in trial.scaled[index])
 
 
 def seconds_of_setting(trial: Trial, index: int, machine: Machine, n_finished: int = 0) -> float:
-    """How long the runs of a setting take, but for that many."""
+    """Estimates the time of a setting's runs, excluding `n_finished` of them."""
     n_runs = runs_of_setting(trial, index) - n_finished
     if not n_runs:
         return 0.0
@@ -169,7 +169,7 @@ def seconds_of_setting(trial: Trial, index: int, machine: Machine, n_finished: i
 
 
 def seconds_by_first_setting(trial: Trial, nodes: Sequence[Node], machine: Machine) -> float:
-    """How long the unfinished runs among these take. Their model is that of the first setting, which alone is timed."""
+    """Estimates the time of the unfinished `nodes`. They must use the first setting's model: only that is timed."""
     costs = []
     for node in nodes:
         if node.run.manifest is None and isinstance(node.plan, Plan):
@@ -192,7 +192,7 @@ def _seconds_of_run(trial: Trial, index: int, machine: Machine) -> float:
 
 
 def _is_compiled_for_its_length(recipe: Recipe) -> bool:
-    """Whether `auto` compiles the recipe's runs, which it would not do for the few steps that are timed."""
+    """Whether `compile: auto` compiles the recipe's full runs. It would not compile the few steps that are timed."""
     hardware = choose(recipe.hardware, recipe.model.d_model)
     if recipe.hardware.compile != "auto" or not hardware.compiled:
         return False
@@ -206,7 +206,7 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
     file = machine.runs / trial.name / "seconds-per-step.json"
     step_s = read_object(file) if file.exists() else {}
     where = choose(recipe.hardware).device if machine.is_local else "a cluster"
-    if where == "cuda":  # a notebook may get another card each day
+    if where == "cuda":  # a notebook may get a different GPU each day
         where = torch.cuda.get_device_name()
     key = f"{recipe.name} on {where}, {machine.jobs} at a time"
     is_compiled = _is_compiled_for_its_length(recipe)
@@ -216,7 +216,7 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
         changes, timed_steps = (*setting.changes, "validation.sequences=1"), TIMED_STEPS
         if trial.mode is LADDER and index > 0:
             changes, timed_steps = (*changes, *RUNG_TIMING), TIMED_RUNG_STEPS
-        # The hub's text may be a large download, and makes no step slower.
+        # A corpus from the hub may be a large download, and does not affect the time per step.
         if trial.mode is LADDER and recipe.corpus.source == "hub":
             first = trial.recipes[0].corpus
             changes += (f"corpus={'{source: builtin}' if first.source == 'hub' else first.model_dump_json()}",)

@@ -49,12 +49,12 @@ def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_
     words = ["try", TANH, "--against", "gelu", "--seeds", 2, "--jobs", 1, "--ladder", "--minutes"]
     assert "needs --minutes" in command(*words, 1, check=2).stderr
     first = command(*words, 8)
-    assert first.stderr.index("climbing to rung 1 of 3") < first.stderr.index("[1/4]")
+    assert first.stderr.index("training up to rung 1 of 3") < first.stderr.index("[1/4]")
     assert "needs --minutes" in first.stdout and not list(Path("runs").glob("rung-*"))
 
     second = command(*words, 100_000, "--json")
     before, _, after = second.stderr.partition("finished runs: 4; tasks to do: 4")
-    assert "MB of text, and has" in before and before.count(": too few seeds") == after.count(": too few seeds") == 1
+    assert "MB of text, but has" in before and before.count(": too few seeds") == after.count(": too few seeds") == 1
     report = json.loads(second.stdout)
     assert {row["model"] for row in report["results"]} == {"tiny-gpt", "rung-2"} and "--rungs 2" in report["command"]
     assert json.loads(command(*shlex.split(report["command"])[1:], "--json").stdout) == report
@@ -65,7 +65,7 @@ def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_
 
     stored = {path: path.read_bytes() for path in folder.glob("*.*")}
     lower = command(*words, 8)
-    assert "parameters: finished" in lower.stderr and "an earlier, higher climb" in lower.stdout
+    assert "parameters: finished" in lower.stderr and "an earlier ladder with more rungs" in lower.stdout
     assert {path: path.read_bytes() for path in stored} == stored and "writing" not in lower.stderr
 
 
@@ -156,10 +156,10 @@ def test_a_rung_that_cannot_be_trained_ends_the_climb_below_it(tiny_ladder, writ
     ("options", "message"),
     [
         ({"thorough": True}, "give one of them"),
-        ({"recipe": "nano/gpt"}, "has recipes of its own"),
-        ({"recipe": "femto/gpt-quiet"}, "begins with the long runs"),
-        ({"recipe": "nano/bert"}, "has recipes of its own"),
-        ({"changes": ["model={n_layers: 4}"]}, "has recipes of its own"),
+        ({"recipe": "nano/gpt"}, "uses its own recipes"),
+        ({"recipe": "femto/gpt-quiet"}, "starts from the recipe of the long runs"),
+        ({"recipe": "nano/bert"}, "uses its own recipes"),
+        ({"changes": ["model={n_layers: 4}"]}, "uses its own recipes"),
         ({"rungs": 6}, "needs 1 to 5"),
         ({"rungs": 2, "ladder": False}, "add --ladder"),
     ],
@@ -178,7 +178,7 @@ def test_every_rung_is_larger_and_trains_as_long_for_its_size():
         assert recipe.corpus.source == "builtin" or (
             recipe.corpus.max_tokens > tokens and not recipe.model.recency_bias
         )
-    assert [setting.title.endswith("on other text") for setting in SHIPPED.settings] == [False] * 2 + [True] * 3
+    assert [setting.title.endswith("on another corpus") for setting in SHIPPED.settings] == [False] * 2 + [True] * 3
     assert SHIPPED.recipes[1:] == [load_recipe(file) for file in settings.HIGHER_RUNGS]
 
 

@@ -64,7 +64,7 @@ def known_losses(tiny_recipe, write, monkeypatch):
 @pytest.mark.slow
 def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses, monkeypatch):
     done = command("try", "relu", "silu", "--against", "gelu", "--json")
-    said = ["the verdict comes after", "[1/18]", "first look: relu minus gelu is +0.02", "pretrain long-"]
+    said = ["the verdict comes after", "[1/18]", "short runs: relu minus gelu is +0.02", "pretrain long-"]
     assert sorted(said, key=done.stderr.index) == said
     as_written = [(name, is_long, False) for name in ("gelu", "relu", "silu") for is_long in (False, True)]
     assert trained() == dict.fromkeys([*as_written, ("relu", True, True)], 6)
@@ -75,28 +75,29 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert [row["verdict"] for row in report["first_look"]] == ["baseline", "worse", "better"]
     assert [row["worth"] for row in report["results"]] == [None] * 3
     relu, silu = report["advice"]
-    assert "nats after 2 steps, although it was behind at the first look. relu beats gelu" in relu
-    assert "at the first look was a head start" in silu and "As written, silu gains nothing" in silu
+    assert "nats after 2 steps, although it was worse in the short runs. relu beats gelu" in relu
+    assert "in the short runs faded: " in silu and "When unscaled, silu has no gain" in silu
     assert Path(report["figure"]).read_text().count('<g id="ytick_') == 2 * 2
 
     again = command(*shlex.split(report["command"])[1:])
-    assert not any(words in again.stderr for words in ("comes after", "[1/", "scale too"))
-    assert again.stdout.count("\nfirst look ") == again.stdout.count("\nlong runs ") == 2
+    assert not any(words in again.stderr for words in ("comes after", "take about", "[1/", "also training"))
+    assert again.stdout.count("\nshort runs ") == again.stdout.count("\nlong runs ") == 2
     assert "by less than the margin" in " ".join(again.stdout.split()) and list(report["training_lines"]) == ["relu"]
     assert '\n  actbench.swap(model, "relu", from_scratch=True, plain_blocks=True)\n' in again.stdout
 
     relu, gelu = (report["units"][name] for name in ("relu", "gelu"))
-    assert relu["width"] == 64 and f"largest input {relu['largest_input']:.1f} against" in again.stdout
-    assert f"\nrelu needs {relu['percent_needed']:.0f} % (" in again.stdout and relu != gelu
+    assert relu["width"] == 64 and f"Max activation: relu {relu['largest_input']:.1f}, gelu" in again.stdout
+    assert f"\nActive neurons (CETT, at +1% perplexity): relu {relu['percent_needed']:.0f}% (" in again.stdout
+    assert relu != gelu
 
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
     assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
     assert {row.model for row in quick.results} == {"tiny-gpt"} and not quick.training_lines
     assert [row["verdict"] for row in quick.facts()["results"]] == ["baseline", "not shown", "not shown"]
     notes = sorted(yaml.safe_load(file.read_text())["note"] for file in Path("runs").glob("try-*/study.yaml"))
-    assert [note.partition("a head start. ")[2] for note in notes] == [
-        "It gives no verdict.",
-        "The verdict is that of long.",
+    assert [note.partition("may fade. ")[2] for note in notes] == [
+        "They give no verdict.",
+        "The verdict comes from long.",
     ]
 
 
@@ -119,8 +120,8 @@ def test_a_warning_of_every_run_is_printed_once(known_losses, monkeypatch):
 @pytest.mark.slow
 def test_a_win_names_a_divergence_at_the_first_look_and_its_steps(known_losses):
     summary = try_activations("mish", against="gelu")
-    assert summary.advice[0].startswith("mish diverged in 6 of 6 runs at the first look. mish has a gain of 0.01")
-    assert "\nmish:\n" in summary.to_text() and "\nMeasured after 2 steps. Still longer" in summary.to_text()
+    assert summary.advice[0].startswith("mish diverged in 6 of 6 runs in the short runs. mish has a gain of 0.01")
+    assert "\nmish:\n" in summary.to_text() and "\nMeasured after 2 steps. Longer training" in summary.to_text()
 
 
 @pytest.mark.slow
@@ -129,13 +130,13 @@ def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(kn
     assert summary.results[-1].standing == "leads as written"
     assert trained()["relu2", True, True] == trained()["relu", True, True] == 6
     shutil.rmtree(Path("runs", summary.results[-1].matched.ids[0]))
-    assert "to tell shape from scale: about" in command("try", "relu", "--against", "relu2").stderr
+    assert "effects of shape and scale: about" in command("try", "relu", "--against", "relu2").stderr
 
 
 @pytest.mark.slow
 def test_a_function_that_wins_only_once_scaled_has_the_gain_of_its_scaled_form(known_losses):
     (advice,) = try_activations("softplus", against="gelu").advice
-    assert advice.startswith("softplus has a gain of 0.020 nats after 2 steps once it is scaled.")
+    assert advice.startswith("softplus has a gain of 0.020 nats after 2 steps when scale-matched.")
 
 
 @pytest.mark.slow
@@ -164,7 +165,7 @@ def test_only_what_diverges_or_is_far_behind_at_both_scales_gets_no_long_runs(kn
 
 @pytest.mark.parametrize("option", [{"steps": 9}, {"recipe": "nano/gpt"}, {"ladder": True}, {"sizes": 2}])
 def test_only_the_usual_trial_can_be_quick(option):
-    assert "only the usual trial" in refusal(try_activations, "relu", quick=True, **option)
+    assert "only the default mode" in refusal(try_activations, "relu", quick=True, **option)
 
 
 @pytest.mark.parametrize("optimizer", settings.DECODERS)

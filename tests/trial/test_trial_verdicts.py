@@ -11,10 +11,11 @@ from actbench.activations.base import UNSCALED, Scale
 from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.statistics import corrected, paired_difference
 from actbench.analysis.trials import Failures
+from actbench.analysis.verdicts import LIMIT
 from actbench.trial.request import Trial
 from actbench.trial.results import figure
 from actbench.trial.results.advice import Commands, conclusion, ladder_conclusion, next_step
-from actbench.trial.results.lasting import after_long_runs
+from actbench.trial.results.gain_retention import after_long_runs
 from actbench.trial.results.result import Result
 from actbench.trial.results.sentences import conclusions
 from actbench.trial.results.summary import TrialSummary
@@ -23,7 +24,7 @@ from actbench.trial.settings import DECODERS
 from support import fake_runs
 
 NOISE = (1.0, -1.2, 0.8, -0.9, 1.1, -0.8)
-SETTINGS = ("at its best rate", "at 4 times the tokens", "at twice the width", "with Muon")
+SETTINGS = ("in the base setting", "at 4 times the tokens", "at twice the width", "with Muon")
 SMALL = "(by less than the margin)"
 COMMANDS = Commands("6 SEEDS", "THOROUGH", "{} NEW SEEDS".format)
 
@@ -59,26 +60,46 @@ def result(tmp_path_factory):
 @pytest.mark.parametrize(
     ("written", "matched", "verdict", "advice"),
     [
-        ((0.04,), (0.001,), "equivalent to gelu once scaled: use 0.579 f(1.72x)", "gains nothing"),
-        ((-0.004,), (-0.004,), f"better {SMALL} either way", "by less than the margin. Use it only if it is cheaper"),
-        ((-0.03,), (-0.03,), "better either way", "Keep it, and see whether that holds: THOROUGH"),
-        ((0.03,), (-0.03,), "better than gelu once scaled: use 0.579 f(1.72x)", "Keep it, but use 0.579 f(1.72x)"),
-        ((-0.03,), (0.0,), "better as written, equivalent once scaled", "may be due to its scale"),
+        ((0.04,), (0.001,), "equivalent to gelu when scale-matched: use 0.579 f(1.72x)", "has no gain over gelu"),
+        (
+            (-0.004,),
+            (-0.004,),
+            f"better {SMALL} at both scales",
+            "by less than the margin. Use silu only if it is cheaper",
+        ),
+        ((-0.03,), (-0.03,), "better at both scales", "Keep silu, and check whether the gain holds: THOROUGH"),
+        (
+            (0.03,),
+            (-0.03,),
+            "better than gelu when scale-matched: use 0.579 f(1.72x)",
+            "Keep silu, but use 0.579 f(1.72x)",
+        ),
+        ((-0.03,), (0.0,), "better when unscaled, equivalent when scale-matched", "may be due to its scale"),
         (
             (-0.03,),
             (-0.007, 0.01),
-            "better as written, inconclusive once scaled",
-            "inconclusive at GELU's scale. About 43",
+            "better when unscaled, inconclusive when scale-matched",
+            "the scale-matched difference is not significant. About 43",
         ),
-        ((-0.009,), (-0.007,), f"better as written, better {SMALL} once scaled", "ahead of gelu at both scales"),
-        ((0.03,), (0.03,), "worse either way", "so by its shape"),
-        ((0.066,), (0.012,), "worse either way", "by its scale: use 0.579 f(1.72x). Its shape still costs 0.012"),
-        ((0.0,), (0.03,), "equivalent as written, worse once scaled", "Change the function"),
+        (
+            (-0.009,),
+            (-0.007,),
+            f"better when unscaled, better {SMALL} when scale-matched",
+            "better than gelu at both scales",
+        ),
+        ((0.03,), (0.03,), "worse at both scales", "so its shape is the cause"),
+        (
+            (0.066,),
+            (0.012,),
+            "worse at both scales",
+            "of its scale: use 0.579 f(1.72x). Its shape still accounts for 0.012",
+        ),
+        ((0.0,), (0.03,), "equivalent when unscaled, worse when scale-matched", "Change the function"),
         (
             (0.03,),
             (-0.007, 0.01),
-            "worse as written, inconclusive once scaled",
-            "43 new seeds would tell: 43 NEW SEEDS",
+            "worse when unscaled, inconclusive when scale-matched",
+            "43 new seeds should give a verdict: 43 NEW SEEDS",
         ),
         ((0.03, 0.002, 3), (0.03, 0.002, 3), "too few seeds", "6 SEEDS"),
     ],
@@ -89,9 +110,16 @@ def test_the_verdict_tells_scale_from_shape_and_the_next_step_follows(result, wr
     assert row.facts()["matched"]["verdict"] in ("better", "worse", "level", "not shown")
 
 
+def test_no_significant_difference_is_said_only_if_it_is_true_of_every_difference(result):
+    unclear = difference(-0.007, 0.01)
+    unscaled_only = replace(result(unclear, unclear), is_scale_tested=False, at_matched_scale=None)
+    assert next_step(unscaled_only, "gelu", COMMANDS).startswith("There is no significant difference between silu and")
+    assert "no significant" not in next_step(result(difference(0.03), unclear), "gelu", COMMANDS)
+
+
 def test_a_function_whose_scale_could_not_be_matched_is_not_blamed_for_its_shape(result):
     unmatched = replace(result(difference(0.03), difference(0.03)), caveat="no input scale")
-    assert "could not be matched in full" in next_step(unmatched, "gelu", COMMANDS)
+    assert "could not be fully matched" in next_step(unmatched, "gelu", COMMANDS)
 
 
 def test_at_80_columns_an_interval_stays_on_its_line(result):
@@ -117,15 +145,19 @@ def test_a_script_reads_a_plain_verdict_and_whether_it_is_below_the_margin(resul
     ("differences", "trend", "words"),
     [
         ([(-0.03,), (-0.031,), (-0.03,), (-0.03,)], "holds", "at twice the width and with Muon. The smallest"),
-        ([(-0.03, 0.01)] * 3 + [(-0.016, 0.01)], "holds", "smallest gain is 0.016 [0.005, 0.027] nats, with Muon. It"),
+        (
+            [(-0.03, 0.01)] * 3 + [(-0.016, 0.01)],
+            "holds",
+            "smallest gain is 0.016 [0.005, 0.027] nats, with Muon. Next",
+        ),
         ([(-0.03,), (-0.004,), (-0.03,), (-0.03,)], "fades", "fades at 4 times the tokens: better"),
         ([(0.06,), (0.06,), (0.02,), (0.09,)], "fades", "No setting shows a gain"),
         ([(-0.03,), (-0.03,), (-0.06,), (-0.03,)], "grows", "grows at twice the width"),
         ([(0.0,), (0.0,), (0.0,), (-0.03,)], "varies", "changes with Muon"),
-        ([(-0.03,), (0.0,), (-0.03,), (0.03,)], "reverses", "worse with Muon. Compare them"),
+        ([(-0.03,), (0.0,), (-0.03,), (0.03,)], "reverses", "worse with Muon. Compare the two"),
         ([(0.0,), (0.0,), (0.0,), (0.0,)], "level", "No setting shows a gain"),
         ([(-0.03,), (-0.03,), (-0.03,), (-0.05, 0.06)], None, "inconclusive with Muon. About"),  # noise shows nothing
-        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], None, "inconclusive at its best rate"),
+        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], None, "inconclusive in the base setting"),
         ([(-0.009,), (-0.009,), (-0.021,), (0.004, 0.02)], "varies", "inconclusive with Muon"),
         ([(-0.06,), (-0.06,), (-0.06,), (-0.03,)], "fades", "A gain remains"),
         ([(0.0, 0.05)] * 4, None, "NEW SEEDS"),
@@ -142,13 +174,13 @@ def test_a_thorough_trial_says_whether_the_difference_holds(result, differences,
 def test_a_baseline_that_rescaling_weakened_is_neither_beaten_nor_equalled(result, matched):
     weakened = {"to_written_baseline": difference(0.02), "baseline_scale": Scale(1, 0.6)}
     rows = [replace(result(difference(0.04), difference(matched), setting), **weakened) for setting in SETTINGS]
-    assert "does not beat relu2 as it is written" in next_step(rows[0], "relu2", COMMANDS)
-    assert rows[0].verdict("relu2").startswith("worse as written")
+    assert "does not beat the unscaled relu2" in next_step(rows[0], "relu2", COMMANDS)
+    assert rows[0].verdict("relu2").startswith("worse when unscaled")
     trend, sentence = conclusion(rows, "relu2", COMMANDS)
     assert trend != "holds" and "No setting shows a gain" in sentence
 
 
-@pytest.mark.parametrize(("ratio", "words"), [(1.4, "40.0 % more parameters"), (0.9, "10.0 % fewer parameters")])
+@pytest.mark.parametrize(("ratio", "words"), [(1.4, "40.0% more parameters"), (0.9, "10.0% fewer parameters")])
 def test_a_model_of_another_size_gets_its_ratio_instead_of_advice(result, ratio, words):
     rows = [replace(result(difference(-0.03), difference(-0.03), each), parameters_ratio=ratio) for each in SETTINGS]
     trend, sentence = conclusion(rows, "gelu", COMMANDS)
@@ -160,7 +192,7 @@ def test_a_model_of_another_size_gets_its_ratio_instead_of_advice(result, ratio,
 def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side):
     rows = [replace(result(difference(-0.03), difference(-0.03), each), **{side: "no k"}) for each in SETTINGS]
     for sentence in (next_step(rows[0], "gelu", COMMANDS), conclusion(rows, "gelu", COMMANDS).sentence):
-        assert "could not be matched in full" in sentence
+        assert "could not be fully matched" in sentence
 
 
 @pytest.mark.slow
@@ -180,7 +212,7 @@ def test_a_gain_that_a_rescaled_baseline_shares_is_not_called_nothing(result):
         assert sentence.endswith("So rescale elu instead, as 0.6 f(2x).")
 
 
-@pytest.mark.parametrize(("diverged", "words"), [(True, "a lower one may be stable"), (False, "error says why")])
+@pytest.mark.parametrize(("diverged", "words"), [(True, "A learning rate below"), (False, "error for the cause")])
 def test_the_pairs_that_survive_give_no_recommendation(result, diverged, words):
     failures = (Failures("silu", 6, 12, diverged, only_as_written=not diverged),)
     rows = [result(difference(-0.03), difference(-0.03), setting) for setting in SETTINGS]
@@ -195,7 +227,7 @@ def test_a_function_that_diverges_only_as_written_is_recommended_scaled_and_with
     failures = (Failures("silu", 1, 12, diverged=True, only_as_written=True),)
     row = replace(result(difference(-0.03), difference(-0.03)), failures=failures, setting="")
     assert next_step(row, "gelu", COMMANDS).startswith(
-        "silu diverged in 1 of 12 runs. silu beats gelu. Keep it, but use 0.579 f(1.72x)"
+        "silu diverged in 1 of 12 runs. silu beats gelu. Keep silu, but use 0.579 f(1.72x)"
     )
 
 
@@ -204,30 +236,31 @@ def test_a_win_in_the_decoder_of_try_leads_to_the_ladder_and_names_the_optimiser
     trial = Trial(("silu",), ("gelu", "swiglu"), recipe=DECODERS["muon"], steps=900)
     screen = TrialSummary(trial, "gelu", [result(difference(-0.05), difference(-0.05))], Mock(failed={})).to_text()
     assert screen.endswith("try silu --against gelu --recipe femto/gpt-lasting --set seed=6 --ladder --seeds 6")
-    assert "This is with Muon" in screen and "--recipe femto/gpt-quiet-adamw" in screen
+    assert "These runs use Muon" in screen and "--recipe femto/gpt-quiet-adamw" in screen
 
 
 @pytest.mark.parametrize(
     ("means", "trend", "ending"),
     [
-        ([-0.03], None, "better either way."),
-        ([-0.03, -0.03], "holds", "actbench verdict tests the logs."),
+        ([-0.03], None, "better at both scales."),
+        ([-0.03, -0.03], "holds", "compare the logs with actbench verdict."),
         ([-0.03, 0.0], "fades", "equivalent at 4 times the tokens."),
-        ([-0.03, 0.03], "reverses", "so it climbs no further."),
+        ([-0.03, 0.03], "reverses", "so it is not trained in larger models."),
     ],
 )
 def test_a_ladder_speaks_only_of_the_rungs_that_were_trained(result, means, trend, ending):
     rows = [result(difference(mean), difference(mean), title) for mean, title in zip(means, SETTINGS, strict=False)]
     concluded = ladder_conclusion(rows, "gelu", COMMANDS)
-    assert concluded.trend == trend and concluded.sentence.endswith(ending) and "larger" not in concluded.sentence
+    assert concluded.trend == trend and concluded.sentence.endswith(ending)
+    assert "larger" not in concluded.sentence.removesuffix(ending)
 
 
 @pytest.mark.parametrize(
     ("written", "matched", "words"),
     [
-        ((-0.03,), (0.0,), "As written it is better"),
+        ((-0.03,), (0.0,), "When unscaled, it is better"),
         ((0.03,), (-0.03,), "Next, use 0.579 f(1.72x) and train it"),
-        ((0.03,), (0.0,), "it is equivalent to gelu once scaled"),
+        ((0.03,), (0.0,), "it is equivalent to gelu when scale-matched"),
         ((0.0, 0.02), (0.0, 0.02), "NEW SEEDS"),
     ],
 )
@@ -241,7 +274,7 @@ def test_a_failure_on_the_top_rung_keeps_the_lower_ones_and_recommends_nothing(r
     top = replace(top, failures=(Failures("silu", 1, 6, diverged=True, only_as_written=False),))
     trend, sentence = ladder_conclusion([*lower, top], "gelu", COMMANDS)
     assert trend is None and sentence.startswith("silu diverged in 1 of 6 runs at twice the width.")
-    assert sentence.endswith("better at its best rate and at 4 times the tokens.")
+    assert sentence.endswith("better in the base setting and at 4 times the tokens.")
 
 
 def test_a_figure_leaves_out_what_rests_on_survivors(result, monkeypatch):
@@ -274,7 +307,8 @@ def test_a_win_in_one_size_is_no_advice_if_every_run_of_another_has_failed(resul
 def test_a_block_that_alone_has_biases_is_not_said_to_beat_the_baseline(result):
     rows = [replace(result(difference(-0.03), difference(-0.03), each), has_extra_biases=True) for each in SETTINGS]
     said = (rows[0].verdict("gelu"), next_step(rows[0], "gelu", COMMANDS), conclusion(rows, "gelu", COMMANDS)[1])
-    assert all("only it has biases" in words and "beats" not in words for words in said)
+    assert said[0] == "better, but has extra biases"
+    assert all("has biases that gelu lacks" in words and "beats" not in words for words in said[1:])
 
 
 @pytest.mark.parametrize(
@@ -283,12 +317,12 @@ def test_a_block_that_alone_has_biases_is_not_said_to_beat_the_baseline(result):
         (
             -0.05,
             (-0.02,),
-            "gain of 0.020 nats after 200 steps; the rest of its 0.050 at the first look was a head start",
+            "gain of 0.020 nats after 200 steps; the rest of its early gain of 0.050 nats faded",
         ),
         (-0.02, (-0.02,), "silu has a gain of 0.020 nats after 200 steps. silu beats gelu"),
-        (-0.05, (0.02,), "0.050 nats at the first look was a head start: the long runs end at +0.020"),
-        (-0.05, (-0.007, 0.01), "was at least in part a head start"),
-        (0.05, (0.007, 0.01), "silu gains nothing beyond the margin over gelu, and may lose up to 0.018 nats"),
+        (-0.05, (0.02,), "0.050 nats in the short runs faded: the difference in the long runs is +0.020"),
+        (-0.05, (-0.007, 0.01), "faded at least in part"),
+        (0.05, (0.007, 0.01), "silu has no gain over gelu beyond the margin, and may be up to 0.018 nats worse"),
         (0.05, (0.02,), "silu starts slowly"),
     ],
 )
@@ -309,13 +343,13 @@ def test_advice_names_its_steps_and_their_limit(result, thorough):
     summary = TrialSummary(Trial(("silu",), recipe=DECODERS["muon"], thorough=thorough), "gelu", rows, Mock(failed={}))
     text = summary.to_text()
     assert "Measured after 200 steps." in text
-    assert ("Still longer training" if thorough else "whether it lasts. --recipe femto/gpt-lasting") in text
+    assert ("Longer training may" if thorough else f"{LIMIT} For long runs, use --recipe femto/gpt-lasting") in text
 
 
 def test_a_gain_lasts_only_if_it_was_there_at_two_lengths(result, tmp_path):
     (short,) = compare_runs([fake_runs.pretrain(tmp_path, "silu", steps=20)], "silu").pretraining
     ahead, behind = (result(difference(mean), difference(mean)) for mean in (-0.02, 0.02))
-    for first, words in ((ahead, "nats that lasts from 20 to 200 steps"), (behind, "nats after 200 steps")):
+    for first, words in ((ahead, "nats that persists from 20 to 200 steps"), (behind, "nats after 200 steps")):
         assert words in after_long_runs(replace(first, variant=short.variant), ahead, "gelu", COMMANDS)
 
 

@@ -81,7 +81,8 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     words, site = shlex.split(report["command"])[1:], "--launcher slurm --launcher-set partition=gpu"
     text = command(*words, "--markdown", *site.split()).stdout
     assert "| squared | " in text and text.endswith(f"`{report['command']}`\n")
-    assert f"{report['command']}\nTo run it as it ran here, append: {site}\n" in command(*words, *site.split()).stdout
+    screen = command(*words, *site.split()).stdout
+    assert f"{report['command']}\nTo use the same launcher and folder as here, append: {site}\n" in screen
     by_hand = study_file(experiments=[experiment("gpt.yaml", ["gelu", "mine.py:squared"], [0, 1])])
     assert len(planned(by_hand).finished()) == 4 and len(list(Path("runs").glob("tiny-*"))) == 6, "and two matched"
 
@@ -108,12 +109,12 @@ def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_
     assert loud["matched"]["runs"] == silu["matched"]["runs"] != silu["runs"]
     assert loud["matched"]["input_scale"] == pytest.approx(silu["matched"]["input_scale"] / 2, rel=1e-3)
     text = command(*words, "--markdown").stdout
-    assert "| the same function | gelu at another scale: multiply it by 4 |" in text
+    assert "| same as baseline | a rescaled gelu: multiply it by 4 |" in text
     monkeypatch.setattr("actbench.study.record.write_report", write_report)
-    assert "quiet_gelu is gelu at another scale, so there is nothing new to test" in command(*words).stdout
+    assert "quiet_gelu is a rescaled gelu, so there is nothing new to test" in command(*words).stdout
     (folder,) = Path("runs").glob("try-*")
     for name in ("report.html", "report.md"):
-        assert "silu is silu at another scale" in (folder / name).read_text(encoding="utf-8")
+        assert "silu is a rescaled silu" in (folder / name).read_text(encoding="utf-8")
 
 
 @pytest.mark.slow
@@ -139,7 +140,7 @@ def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
     matched_relu = fmean(Run(Path("runs", name)).summary["validation_loss"] for name in relu["matched"]["runs"])
     assert relu["matched"]["difference"] == pytest.approx(matched_relu - matched_silu, abs=1e-9)
     text = command(*shlex.split(report["command"])[1:], "--markdown").stdout
-    assert "silu at another scale: use 0.25 f(0.5x)" in text
+    assert "a rescaled silu: use 0.25 f(0.5x)" in text
 
 
 @pytest.mark.slow
@@ -223,7 +224,7 @@ def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_setting
     assert report["trends"] == {"gelu (approximate=tanh)": None} and "--thorough" in report["command"]
     again = command(*words)
     assert "tasks to do: 0" in again.stderr and "this takes about 0 s" in again.stderr
-    assert again.stdout.count("as written  ") == 1 and "with Muon" in again.stdout
+    assert again.stdout.count("Δ unscaled  ") == 1 and "with Muon" in again.stdout
     figure = Path(re.search("^Figure: (.*)", again.stdout, re.MULTILINE)[1])
     assert figure.read_text().count('<g id="ytick_') == 4
 
@@ -233,7 +234,7 @@ def test_several_passes_over_the_text_are_announced(tiny_recipe, monkeypatch):
     monkeypatch.setattr("actbench.study.run.run_tasks", lambda *arguments: None)
     for steps, is_warned in {10: False, 1000: True}.items():
         done = command("try", "relu", "--against", "gelu", "--recipe", tiny_recipe("gpt"), "--steps", steps)
-        assert ("passes over its text" in done.stderr) == is_warned
+        assert ("epochs, so its corpus repeats" in done.stderr) == is_warned
 
 
 def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_path):
@@ -251,8 +252,8 @@ def test_faults_are_reported_before_anything_trains():
         Trial(("gelu",)): "gelu is the baseline itself",
         Trial(("mine.py:gelu",)): "it has the baseline's name",
         Trial(("relu",), changes=("budget.steps=9",), steps=5): "give one of them",
-        Trial(("relu",), changes=("model.activation_scale=matched",)): "both as written and matched",
-        Trial(("relu",), thorough=True, minutes=10): "takes as long as it needs",
+        Trial(("relu",), changes=("model.activation_scale=matched",)): "both unscaled and scale-matched",
+        Trial(("relu",), thorough=True, minutes=10): "cannot be given a time limit",
     }.items():
         assert message in refusal(plan, request) and not Path("runs").exists()
 

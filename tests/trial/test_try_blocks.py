@@ -8,7 +8,7 @@ from actbench import try_activations
 from actbench.messages import sent_to
 from actbench.trial.checks import check_trial
 from actbench.trial.request import Trial
-from actbench.trial.results.advice import _lead_with_biases, _sizes_differ
+from actbench.trial.results.advice import _gain_with_biases, _sizes_differ
 from actbench.trial.settings import DECODERS
 from support.faults import refusal
 from support.paths import ROOT
@@ -89,8 +89,8 @@ def test_the_last_lines_repeat_the_remedies(tiny_recipe, monkeypatch, tmp_path):
     too_large, biased = (next(result for result in summary.results if result.text == text) for text in blocks)
     assert too_large.standing == "other size"
     assert "to choose growth" in first and "to choose growth" in _sizes_differ(too_large, "gelu")
-    assert "only it has biases" in first and first.endswith("give with_bias=False)")
-    assert "give with_bias=False" in _lead_with_biases(biased, "gelu")
+    assert "has biases that gelu lacks" in first and first.endswith("give with_bias=False)")
+    assert "give with_bias=False" in _gain_with_biases(biased, "gelu")
 
 
 @pytest.mark.slow

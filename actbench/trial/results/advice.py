@@ -1,4 +1,4 @@
-"""The last lines of `actbench try` in words: what to do next with a function, and whether a difference holds."""
+"""The advice that ends `actbench try`: what to do next with an activation, and whether its difference holds."""
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -14,27 +14,27 @@ from actbench.training.block_notes import WITHOUT_BIASES, bias_remedy, size_reme
 from actbench.trial.results.result import Result
 from actbench.trial.results.table import DIGITS
 
-MANY_SEEDS = 60  # ten times the usual trial
+MANY_SEEDS = 60  # ten times the default
 
 
 class Commands(NamedTuple):
-    """The commands that the advice on an activation may name."""
+    """The commands that the advice on an activation can suggest."""
 
     complete: str  # this trial, with enough seeds for a first verdict
     thorough: str
     with_new_seeds: Callable[[int], str]
-    ladder: str = ""  # empty if the trial's model is not its first rung
+    ladder: str = ""  # empty if --ladder cannot start from the trial's model
 
 
 class Conclusion(NamedTuple):
-    """What becomes of an activation's difference over a trial's settings; no trend if the runs cannot tell."""
+    """The advice on an activation, and the trend of its difference over the settings (None if undetermined)."""
 
     trend: Trend | None
     sentence: str
 
 
 def next_step(result: Result, baseline: str, commands: Commands) -> str:
-    """What to do with the activation."""
+    """Returns the advice on an activation in one setting, preceded by a sentence on any failed runs."""
     return failed_runs([result]) + _next_step(result, baseline, commands)
 
 
@@ -48,59 +48,68 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
         case "other size":
             return _sizes_differ(result, baseline)
         case "no verdict":
-            return _unfair(result)
+            return _no_verdict(result)
         case "disguise":
-            action = "Its scale works better here: keep that" if written == "better" else f"Use {baseline}"
-            return f"{name} is {baseline} at another scale, so there is nothing new to test. {action}."
+            action = "Its scale works better here, so keep that scale" if written == "better" else f"Use {baseline}"
+            return f"{name} is a rescaled {baseline}, so there is nothing new to test. {action}."
         case "too few pairs":
-            return f"{name} needs {ENOUGH_PAIRS} finished pairs for a verdict: {commands.complete}"
+            return f"{name} needs {ENOUGH_PAIRS} finished pairs of runs for a verdict: {commands.complete}"
         case "beats" | "beats once scaled":
-            keep = "Keep it" if written == "better" or not result.scaling else f"Keep it, but {result.scaling}"
+            keep = f"Keep {name}" if written == "better" or not result.scaling else f"Keep {name}, but {result.scaling}"
             holds = f"holds in larger models: {commands.ladder}" if commands.ladder else f"holds: {thorough}"
-            return f"{name} beats {baseline}.{_partly_matched([result])} {keep}, and see whether that {holds}"
+            return f"{name} beats {baseline}.{_partly_matched([result])} {keep}, and check whether the gain {holds}"
         case "leads as written":
-            return f"{name}'s lead may be due to its scale alone. Compare at each one's best rate: {thorough}"
+            return f"{name}'s gain may be due to its scale alone. Compare at tuned learning rates: {thorough}"
         case "leads with biases":
-            return _lead_with_biases(result, baseline)
+            return _gain_with_biases(result, baseline)
         case "small gain":
             return (
-                f"{name} is ahead of {baseline} at both scales, but at GELU's by less than the margin. "
-                f"If so small a gain matters to you, see whether it holds, with a smaller --margin: {thorough}"
+                f"{name} is better than {baseline} at both scales, but the scale-matched gain is less than the margin. "
+                f"If such a small gain matters to you, check whether it holds, with a smaller --margin: {thorough}"
             )
         case "weakened baseline":
-            how = "ahead of" if result.matched_effect == "better" else "within the margin of"
+            how = "better than" if result.matched_effect == "better" else "within the margin of"
             return (
-                f"{name} is only {how} a rescaled {baseline}, and does not beat {baseline} as it is written. "
-                f"Stay with {baseline}, or compare at each one's best rate: {thorough}"
+                f"{name} is only {how} a scale-matched {baseline}, and does not beat the unscaled {baseline}. "
+                f"Keep {baseline}, or compare at tuned learning rates: {thorough}"
             )
         case "gain by scale":
             return _gain_by_scale(result, baseline)
         case "level":
             return without_gain(result, baseline)
         case "loses":
-            return f"{_why_worse(result)} Or give it a second chance: {thorough}"
+            return f"{_why_worse(result)} Or retest it at tuned learning rates and in other settings: {thorough}"
         case "undecided":
-            what = "better as written, and inconclusive at GELU's scale" if written == "better" else "inconclusive"
-            return f"{name} is {what}. {_how_to_decide([result], commands)}"
+            return f"{_inconclusive(result, baseline)} {_how_to_decide([result], commands)}"
+
+
+def _inconclusive(result: Result, baseline: str) -> str:
+    name = result.label
+    if result.written_effect == "better":
+        return f"{name} is better than {baseline} when unscaled, but the scale-matched difference is not significant."
+    if not result.is_scale_tested or result.is_unchanged_by_matching:  # there is only one difference
+        return f"There is no significant difference between {name} and {baseline}."
+    return f"The comparison of {name} with {baseline} is inconclusive."
 
 
 def without_gain(result: Result, baseline: str) -> str:
-    """The advice where no form of the activation that was trained gains more than the margin."""
+    """Returns the advice for an activation that gains no more than the margin at any scale that was trained."""
     is_rescaled = result.is_scale_tested and result.scaling and result.written_effect != "level"
     used = result.to_written_baseline if is_rescaled else result.as_written
     may_lose = ""
     if used is not None and used.interval is not None and used.interval[1] > (used.margin or 0):
-        may_lose = f", and may lose up to {used.interval[1]:.3f} nats"
-    form = "" if result.is_scale_tested else "As written, "
+        may_lose = f", and may be up to {used.interval[1]:.3f} nats worse"
+    form = "" if result.is_scale_tested else "When unscaled, "
     how = f"; if you do, {result.scaling}" if is_rescaled else ""
-    outcome = f"gains nothing beyond the margin over {baseline}{may_lose}"
+    outcome = f"has no gain over {baseline} beyond the margin{may_lose}"
     if result.written_verdict == "better":
         outcome = f"is better than {baseline}, but by less than the margin"
-    return f"{form}{result.label} {outcome}.{_partly_matched([result])} Use it only if it is cheaper or simpler{how}."
+    action = f"Use {result.label} only if it is cheaper or simpler{how}."
+    return f"{form}{result.label} {outcome}.{_partly_matched([result])} {action}"
 
 
 def failed_runs(results: Sequence[Result]) -> str:
-    """A sentence for each activation and setting with failed runs. They stand before any advice."""
+    """Returns a sentence for each activation and setting with failed runs. These sentences precede the advice."""
     text = ""
     for result in results:
         where = f" {result.setting}" if result.setting else ""
@@ -111,29 +120,31 @@ def failed_runs(results: Sequence[Result]) -> str:
 
 
 def _after_failures(result: Result) -> str:
-    remedy = "Each failed run's error says why, and the same command tries it again."
+    remedy = "See each failed run's error for the cause. Repeating the command retries those runs."
     if all(each.diverged for each in result.failures):
-        remedy = f"They trained at an optimizer.lr of {result.recipe.optimizer.lr:g}, and a lower one may be stable."
-    return f"So {result.label} gets no verdict: the runs that survived may be the lucky ones. {remedy}"
+        remedy = f"A learning rate below optimizer.lr={result.recipe.optimizer.lr:g} may be stable."
+    return f"So {result.label} gets no verdict: the runs that finished may be a biased sample. {remedy}"
 
 
-def _unfair(result: Result) -> str:
+def _no_verdict(result: Result) -> str:
     return f"{result.label} gets no verdict: {result.why_no_verdict}."
 
 
-def _lead_with_biases(result: Result, baseline: str) -> str:
+def _gain_with_biases(result: Result, baseline: str) -> str:
     remedy = WITHOUT_BIASES
     if _is_block(result):
         remedy = bias_remedy(recipe_of(result.variant.first).model)
     return (
-        f"{result.label} is ahead of {baseline}, but only it has biases, and they alone can explain a lead. "
+        f"{result.label} is better than {baseline}, but has biases that {baseline} lacks, "
+        "which alone could explain the gain. "
         f"For a verdict, {remedy}."
     )
 
 
 def _not_paired(result: Result, baseline: str) -> str:
     return (
-        f"{result.label} has too few pairs with {baseline}, because the runs differ in {join(result.unshared)}. "
+        f"{result.label} has too few runs that can be paired with {baseline}'s, "
+        f"because the runs differ in {join(result.unshared)}. "
         "Train all of them on one machine, into a new folder: --runs DIR"
     )
 
@@ -142,8 +153,8 @@ def _gain_by_scale(result: Result, baseline: str) -> str:
     k, c = result.baseline_scale
     where = f" {result.setting}" if result.setting else ""
     return (
-        f"Once scaled, {result.label} beats {baseline} as written{where}, but is within the margin of a rescaled "
-        f"{baseline}. So rescale {baseline} instead, as {c:.3g} f({k:.3g}x)."
+        f"When scale-matched, {result.label} beats the unscaled {baseline}{where}, but is within the margin of a "
+        f"scale-matched {baseline}. So rescale {baseline} instead, as {c:.3g} f({k:.3g}x)."
     )
 
 
@@ -153,7 +164,7 @@ def _sizes_differ(result: Result, baseline: str) -> str:
     to_gelu = size(model, recipe.tokenizer.vocab_size, recipe.batch.length)["parameters_ratio_to_gelu"]
     baseline_to_gelu = to_gelu / (result.parameters_ratio or 1)
     if model.ffn_width == "matched" and abs(baseline_to_gelu - 1) > abs(to_gelu - 1):
-        remedy = f"give --against gelu, or match {baseline} as the warning before the training says"
+        remedy = f"give --against gelu, or resize {baseline}'s model as the warning before training describes"
     else:
         remedy = size_remedy(model, placement(model)["layers.0"], may_set_d_ff=not result.setting)
     return (
@@ -167,60 +178,63 @@ def _is_block(result: Result) -> bool:
 
 
 def _partly_matched(results: Sequence[Result]) -> str:
-    """A sentence to append if a verdict at GELU's scale is not one on shape alone."""
+    """Returns a caveat to append if the scale-matched difference may still depend on scale, or else ""."""
     if all(result.is_matched_in_full for result in results):
         return ""
     if not any(difference for result in results for difference in result.matched_by_seed.values()):
-        return ""  # it has the baseline's very losses
+        return ""  # its losses are identical to the baseline's
     if _is_block(results[0]):
-        return " A block's scale is not matched, so that may be due to scale."
-    return " Scale could not be matched in full, so other constants, as in f(4x), may change that."
+        return " Whole blocks are not scale-matched, so this result may be due to scale."
+    return " The scale could not be fully matched to GELU's, so rescaling, as in f(4x), might change the result."
 
 
 def _how_to_decide(results: Sequence[Result], commands: Commands) -> str:
     seeds = max(result.new_seeds or 0 for result in results)
     if not seeds:
-        return "No feasible number of seeds is sure to tell at this --margin."
-    fewer = " (twice the --margin needs about a quarter of them)" if seeds > MANY_SEEDS else ""
-    return f"About {seeds} new seeds would tell{fewer}: {commands.with_new_seeds(seeds)}"
+        return "At this --margin, no feasible number of seeds would reliably give a verdict."
+    fewer = " (doubling --margin needs about a quarter as many)" if seeds > MANY_SEEDS else ""
+    return f"About {seeds} new seeds should give a verdict{fewer}: {commands.with_new_seeds(seeds)}"
 
 
 def _why_worse(result: Result) -> str:
     name, written, matched = result.label, result.as_written, result.at_matched_scale
     if _is_block(result):
-        return f"{name} loses as it is written. Change the block, or the scale of its output."
+        return f"{name} is worse than the baseline. Change the block, or the scale of its output."
     if not result.is_matched_in_full:
-        return f"{name} loses, but scale could not be matched in full. Try it with other constants, as c f(kx)."
+        return f"{name} is worse, but the scale could not be fully matched. Try other constants c and k in c f(kx)."
     if written and matched and result.loses_by_scale:
-        rest = f"{matched.mean:.3f} of its {written.mean:.3f} nats"
-        return f"{name} loses partly by its scale: {result.scaling or 'match it'}. Its shape still costs {rest}."
-    return f"{name} loses at GELU's scale, so by its shape. Change the function."
+        remedy = result.scaling or "match its scale"
+        rest = f"{matched.mean:.3f} of the {written.mean:.3f} nats"
+        return f"{name} is worse partly because of its scale: {remedy}. Its shape still accounts for {rest}."
+    return f"{name} is worse when scale-matched, so its shape is the cause. Change the function."
 
 
 def conclusion(results: Sequence[Result], baseline: str, commands: Commands) -> Conclusion:
-    """Concludes from one activation's results in all settings of a thorough trial, the plain setting first."""
-    concluded = _without_course(results, baseline)
+    """Returns the conclusion of `--thorough` from one activation's results in all settings, base setting first."""
+    concluded = _conclusion_without_trend(results, baseline)
     if concluded is None:
-        trend, sentence = _course(results, baseline)
-        concluded = Conclusion(trend, f"{sentence} {_what_follows(trend, results, baseline, commands)}")
+        trend, sentence = _trend_conclusion(results, baseline)
+        concluded = Conclusion(trend, f"{sentence} {_advice_on_trend(trend, results, baseline, commands)}")
     return concluded._replace(sentence=failed_runs(results) + concluded.sentence)
 
 
 def ladder_conclusion(
     results: Sequence[Result], baseline: str, commands: Commands, *, has_failed_above: bool = False
 ) -> Conclusion:
-    """Concludes from one activation's results on the rungs that it climbed, and says nothing of any other."""
+    """Returns the conclusion of `--ladder` from one activation's results. It covers only the trained model sizes."""
     *lower, top = results
     if lower and top.rests_on_survivors:
         below = ladder_conclusion(lower, baseline, commands, has_failed_above=True)
-        return Conclusion(None, f"{failed_runs([top])}So that rung gives no verdict. {below.sentence}")
-    concluded = _without_course(results, baseline)
+        return Conclusion(None, f"{failed_runs([top])}So that model size gives no verdict. {below.sentence}")
+    concluded = _conclusion_without_trend(results, baseline)
     if concluded is None:
         trend, sentence = None, f"{top.label} against {baseline} {top.setting}: {top.verdict(baseline)}."
         if lower:
-            trend, sentence = _course(results, baseline, [size_with_gelu(each.variant.first) for each in results])
+            trend, sentence = _trend_conclusion(
+                results, baseline, [size_with_gelu(each.variant.first) for each in results]
+            )
         if not top.is_worth_a_larger_model:
-            sentence += f" It clearly loses {top.setting}, so it climbs no further."
+            sentence += f" It is clearly worse {top.setting}, so it is not trained in larger models."
         elif lower and not has_failed_above:
             sentence += _after_ladder(trend, results, baseline, commands)
         concluded = Conclusion(trend, sentence)
@@ -228,21 +242,21 @@ def ladder_conclusion(
 
 
 def _after_ladder(trend: Trend | None, results: Sequence[Result], baseline: str, commands: Commands) -> str:
-    """What to append to the course, which speaks only of GELU's scale."""
+    """Returns the advice to append to the sentence on the trend, which covers only the scale-matched difference."""
     top = results[-1]
     if top.standing in WINS:
         smallest = f" {_smallest_gain(results)}" if wins_everywhere(results) else ""
         form = f"{top.scaling} and " if top.is_used_scaled and top.scaling else ""
-        return f"{smallest} Next, {form}train it in your own code: actbench verdict tests the logs."
+        return f"{smallest} Next, {form}train it in your own code, and compare the logs with actbench verdict."
     if outlook(results, trend) in ("undecided", "lead by scale", "gain by scale"):
-        return f" {_what_follows(trend, results, baseline, commands)}"
+        return f" {_advice_on_trend(trend, results, baseline, commands)}"
     if top.written_effect != top.matched_effect:
-        return f" On the top rung, it is {top.verdict(baseline)}."
+        return f" In the largest model, it is {top.verdict(baseline)}."
     return ""
 
 
-def _without_course(results: Sequence[Result], baseline: str) -> Conclusion | None:
-    """The conclusion where there are no differences to follow over the settings."""
+def _conclusion_without_trend(results: Sequence[Result], baseline: str) -> Conclusion | None:
+    """Returns the conclusion if no trend over the settings can be tested, as after failed runs, or else None."""
     name = results[0].label
     by_standing = grouped(results, lambda result: result.standing)
     if "failed runs" in by_standing:
@@ -253,17 +267,17 @@ def _without_course(results: Sequence[Result], baseline: str) -> Conclusion | No
     if "other size" in by_standing:
         return Conclusion(None, _sizes_differ(by_standing["other size"][0], baseline))
     if "no verdict" in by_standing:
-        return Conclusion(None, _unfair(by_standing["no verdict"][0]))
+        return Conclusion(None, _no_verdict(by_standing["no verdict"][0]))
     if "too few pairs" in by_standing:
-        return Conclusion(None, f"{name}: it takes {ENOUGH_PAIRS} finished pairs in every setting to conclude.")
+        return Conclusion(None, f"{name} needs {ENOUGH_PAIRS} finished pairs of runs in every setting for a verdict.")
     if "leads with biases" in by_standing:
-        return Conclusion(None, _lead_with_biases(results[0], baseline))
+        return Conclusion(None, _gain_with_biases(results[0], baseline))
     if "disguise" in by_standing:
-        return Conclusion("level", f"{name} is {baseline} at another scale, so there is nothing new to test.")
+        return Conclusion("level", f"{name} is a rescaled {baseline}, so there is nothing new to test.")
     return None
 
 
-def _course(results: Sequence[Result], baseline: str, sizes: Sequence[int] = ()) -> Conclusion:
+def _trend_conclusion(results: Sequence[Result], baseline: str, sizes: Sequence[int] = ()) -> Conclusion:
     name = results[0].label
     trend, where = course(results, sizes)
     outcome = {None: "is inconclusive", "level": "stays within the margin"}.get(trend, trend)
@@ -271,14 +285,14 @@ def _course(results: Sequence[Result], baseline: str, sizes: Sequence[int] = ())
         outcome = f"{'changes' if trend == 'varies' else trend} {join(where)}"
     by_verdict = grouped(results, lambda result: _verdict_in_setting(result, baseline))
     verdicts = "; ".join(f"{verdict} {_settings(group)}" for verdict, group in by_verdict.items())
-    scale = "" if results[0].is_unchanged_by_matching else " at GELU's scale"
-    sentence = f"The difference between {name}{scale} and {baseline} {outcome}: {verdicts}.{_partly_matched(results)}"
+    scale = "" if results[0].is_unchanged_by_matching else "scale-matched "
+    sentence = f"The {scale}difference between {name} and {baseline} {outcome}: {verdicts}.{_partly_matched(results)}"
     return Conclusion(trend, sentence)
 
 
 def _verdict_in_setting(result: Result, baseline: str) -> str:
     if result.matched_effect == "better" and result.standing not in WINS:
-        return f"only shown to be ahead of a rescaled {baseline}"
+        return f"only shown to be better than a scale-matched {baseline}"
     return result.matched_words
 
 
@@ -287,7 +301,10 @@ def _settings(results: Sequence[Result]) -> str:
 
 
 def _smallest_gain(results: Sequence[Result]) -> str:
-    """Few seeds seldom show that a gain has halved, so "holds" alone would promise too much."""
+    """Returns a sentence on the smallest gain in any setting.
+
+    A few seeds rarely detect that a gain has halved, so "holds" alone would overstate the result.
+    """
     differences = {result.setting: result.at_matched_scale for result in results if result.at_matched_scale}
     units = {result.setting: result.bits_per_byte or 1.0 for result in results}
     setting = max(differences, key=lambda setting: units[setting] * (differences[setting].mean or 0.0))
@@ -297,23 +314,25 @@ def _smallest_gain(results: Sequence[Result]) -> str:
     return f"The smallest gain is {with_interval(-smallest.mean, (-high, -low), DIGITS)} nats, {setting}."
 
 
-def _what_follows(trend: Trend | None, results: Sequence[Result], baseline: str, commands: Commands) -> str:
+def _advice_on_trend(trend: Trend | None, results: Sequence[Result], baseline: str, commands: Commands) -> str:
     match outlook(results, trend):
         case "gain everywhere":
-            how = commands.ladder or "--recipe names one."
-            return f"{_smallest_gain(results)} It is worth testing in a larger model: {how}"
+            how = commands.ladder or "choose one with --recipe."
+            return f"{_smallest_gain(results)} Next, test it in a larger model: {how}"
         case "smaller gain remains":
-            return f"A gain remains in every setting. {_smallest_gain(results)} A larger training may keep less."
+            caveat = "It may shrink further in larger training runs."
+            return f"A gain remains in every setting. {_smallest_gain(results)} {caveat}"
         case "undecided":
             return _how_to_decide(results, commands)
         case "gain fades away":
-            return "Do not count on the gain in a larger training."
+            return "Do not expect the gain to persist in larger training runs."
         case "gain somewhere":
-            return "Compare them in the set-up that you will use, with --recipe."
+            return "Compare the two activations in the set-up that you will use, with --recipe."
         case "lead by scale":
-            leads = [result for result in results if result.standing == "leads as written"]
-            return f"As written it is better {_settings(leads)}, which may be due to its scale alone."
+            better_unscaled = [result for result in results if result.standing == "leads as written"]
+            return f"When unscaled, it is better {_settings(better_unscaled)}, which may be due to its scale alone."
         case "gain by scale":
             return _gain_by_scale(next(result for result in results if result.standing == "gain by scale"), baseline)
         case "no gain":
-            return f"No setting shows a gain beyond the margin: use {baseline}, unless the other is cheaper."
+            name = results[0].label
+            return f"No setting shows a gain beyond the margin: use {baseline}, unless {name} is cheaper."

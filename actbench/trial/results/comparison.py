@@ -27,33 +27,33 @@ from actbench.trial.results.result import Result
 from actbench.trial.scales import Scaled, label_among, placed
 from actbench.trial.settings import Setting
 
-Findings = dict[tuple[Variant | None, Variant | None], Finding]  # by variant and partner
+FindingsByPair = dict[tuple[Variant | None, Variant | None], Finding]  # keyed by (variant, its baseline)
 
 
 def trial_results(trial: Trial, graph: Graph) -> list[Result]:
-    """A result for each setting and activation that has a finished run, the baseline first in each setting."""
+    """Returns a result for each setting and activation that has a finished run, the baseline first in each setting."""
     graph = graph.extended()
     rows: list[Result] = []
-    for setting, scaled, family in _families(trial, graph):
-        rows += _results(graph, setting, scaled, family)
+    for setting, scaled, comparison_set in _comparisons_by_setting(trial, graph):
+        rows += _results(graph, setting, scaled, comparison_set)
     return rows
 
 
 def trends_over_sizes(trial: Trial, graph: Graph) -> list[SizeTrend]:
-    """The trends of the activations that were asked about; none unless the trial's models are sizes of one."""
+    """Returns each candidate's trend over model size. Empty unless the trial's settings are sizes of one model."""
     if not trial.mode.varies_size or (len(trial.settings) == 1 and not trial.ladder):
         return []
     graph = graph.extended()
     comparisons = []
-    for _, scaled, family in _families(trial, graph):
-        variants = _Variants(graph, family.cohorts)
-        asked = [each for each in scaled if each.activation in trial.asked_about]
-        shown = {variants.of(recipe) for each in asked for recipe in (each.written, each.trained)}
-        comparisons += [comparison for comparison in family.all if comparison.variant in shown]
+    for _, scaled, comparison_set in _comparisons_by_setting(trial, graph):
+        variants = _Variants(graph, comparison_set.cohorts)
+        candidates = [each for each in scaled if each.activation in trial.candidates]
+        shown = {variants.of(recipe) for each in candidates for recipe in (each.written, each.trained)}
+        comparisons += [comparison for comparison in comparison_set.all if comparison.variant in shown]
     return size_trends(comparisons, is_one_setup=True)
 
 
-def _families(trial: Trial, graph: Graph) -> Iterator[tuple[Setting, Sequence[Scaled], ComparisonSet]]:
+def _comparisons_by_setting(trial: Trial, graph: Graph) -> Iterator[tuple[Setting, Sequence[Scaled], ComparisonSet]]:
     """Yields each setting that has a finished run, with its activations and its comparisons."""
     leaking = discredited(graph.known())
     failed = [run for run in graph.known() if run.status == "failed" and (run.folder / "run.json").is_file()]
@@ -61,11 +61,11 @@ def _families(trial: Trial, graph: Graph) -> Iterator[tuple[Setting, Sequence[Sc
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
         of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
         if any(run.manifest for run in of_setting):
-            yield setting, scaled, _family(graph, scaled, of_setting)
+            yield setting, scaled, _compare_setting(graph, scaled, of_setting)
 
 
-def _family(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> ComparisonSet:
-    """The tests of one setting. They are asked for by labels, which only the finished runs can tell."""
+def _compare_setting(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> ComparisonSet:
+    """Runs the statistical tests of one setting. They are requested by label, and only finished runs have labels."""
     study = graph.study
     finished, _without_results = cohorts_by_result(runs, study.chosen)
     variants = _Variants(graph, finished)
@@ -76,7 +76,7 @@ def _family(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> Comp
 
 
 def _failures(graph: Graph, setting: Setting, scaled: Sequence[Scaled]) -> dict[str, tuple[Failures, ...]]:
-    """For each activation's text, the failed runs among its own and the baseline's."""
+    """Returns the failed runs of each activation and of the baseline, keyed by the activation as it was typed."""
     nodes = [node for node in graph.nodes if node.model == setting.recipe.name and node.run.id not in graph.tuning_ids]
     attempts = [(node.plan.recipe, _attempt(node)) for node in nodes]
     failed = [(placed(recipe), run) for recipe, run in attempts if run.status == "failed"]
@@ -88,7 +88,7 @@ def _failures(graph: Graph, setting: Setting, scaled: Sequence[Scaled]) -> dict[
             runs = [run for activations, run in failed if activations == placed(recipe)]
             if runs:
                 label, diverged = label_among(recipe, scaled), all(run.diverged for run in runs)
-                # The written form comes last, so it gets an entry only if its runs are not also another form's.
+                # The unscaled recipe comes last, so it gets an entry only if no other recipe shares its runs.
                 only_as_written = recipe is each.written and recipe is not each.trained
                 by_label.setdefault(label, Failures(label, len(runs), n_seeds, diverged, only_as_written))
         by_text[each.activation] = tuple(by_label.values())
@@ -96,13 +96,13 @@ def _failures(graph: Graph, setting: Setting, scaled: Sequence[Scaled]) -> dict[
 
 
 def _attempt(node: Node) -> Run:
-    """The node's run. If its grid has failed at every rate, that was never begun, and a tuning run stands for it."""
+    """Returns the node's run, or a tuning run if every learning rate failed and so the run never started."""
     tuning = [Run(folder) for folder in node.tuning_runs]
     return tuning[0] if tuning and all(run.status == "failed" for run in tuning) else node.run
 
 
 def _with_worth(result: Result, baseline: Variant | None, shorter: ShorterRuns) -> Result:
-    """Adds the worth of the activation in the form that its user is told to take, against the baseline as written."""
+    """Adds the equivalent in training tokens: the activation at its recommended scale against the unscaled baseline."""
     if result.failures and not result.is_used_scaled:
         return result
     variant, difference = result.variant, result.as_written
@@ -119,7 +119,7 @@ class _Variants:
         self.recipe_of = {plan.folder.name: plan.recipe for node in graph.nodes for plan in node.all_plans}
 
     def of(self, recipe: Recipe) -> Variant | None:
-        """The variant with the recipe's activations; None if no run of it is finished."""
+        """Returns the variant with the recipe's activations, or None if none of its runs is finished."""
         for variant in self.cohort_of:
             if placed(self.recipe_of[variant.first.id]) == placed(recipe):
                 return variant
@@ -127,39 +127,45 @@ class _Variants:
 
 
 def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[PlannedComparison]:
-    """Each activation against the baseline, both at GELU's scale. `compare` ignores the pairs that it has already."""
+    """Yields each activation's comparison with the baseline, both scale-matched. `compare` ignores duplicates."""
     baseline, *others = (variants.of(each.trained) for each in scaled)
     for other in others:
         if baseline and other:
             yield PlannedComparison(activation=other.label, against=baseline.label)
 
 
-def _findings(scaled: Sequence[Scaled], family: ComparisonSet, variants: _Variants) -> Findings:
-    findings: Findings = {(each.variant, each.partner): each.finding for each in family.all if each.finding}
-    # Where the baseline is rescaled too, the study does not compare the rescaled activations with it as it is written.
+def _findings(scaled: Sequence[Scaled], comparison_set: ComparisonSet, variants: _Variants) -> FindingsByPair:
+    findings: FindingsByPair = {
+        (each.variant, each.partner): each.finding for each in comparison_set.all if each.finding
+    }
+    # If the baseline is scale-matched too, the study lacks the comparisons with the unscaled baseline, so add them.
     baseline = variants.of(scaled[0].written)
     if baseline is not None:
         rescaled = [variants.of(each.trained) for each in scaled[1:]]
-        for each in compare_with(family, list(filter(None, rescaled)), baseline):
+        for each in compare_with(comparison_set, list(filter(None, rescaled)), baseline):
             if each.finding:
                 findings.setdefault((each.variant, baseline), each.finding)
     return findings
 
 
-def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: ComparisonSet) -> Iterator[Result]:
-    variants = _Variants(graph, family.cohorts)
+def _results(
+    graph: Graph, setting: Setting, scaled: Sequence[Scaled], comparison_set: ComparisonSet
+) -> Iterator[Result]:
+    variants = _Variants(graph, comparison_set.cohorts)
     baseline, matched_baseline = variants.of(scaled[0].written), variants.of(scaled[0].trained)
-    findings = _findings(scaled, family, variants)
+    findings = _findings(scaled, comparison_set, variants)
     differences = {pair: finding.difference for pair, finding in findings.items()}
-    losses = {comparison.variant: comparison.value for comparison in family.pretraining}
+    losses = {comparison.variant: comparison.value for comparison in comparison_set.pretraining}
     failures = _failures(graph, setting, scaled)
-    unshared = tuple(unshared_keys(family.cohorts[0].runs[0], family.cohorts[-1].runs[0], graph.study.chosen))
+    unshared = tuple(
+        unshared_keys(comparison_set.cohorts[0].runs[0], comparison_set.cohorts[-1].runs[0], graph.study.chosen)
+    )
     shorter = graph.shorter_runs()
     speedups = token_speedups(variants.cohort_of[baseline], baseline.label) if baseline else {}
     planned = [placed(node.plan.recipe) for node in graph.nodes if node.model == setting.recipe.name]
     for each in scaled:
         written, matched = variants.of(each.written), variants.of(each.trained)
-        shown = written or (matched if each.needs_runs else None)  # it may train only once it is scaled
+        shown = written or (matched if each.needs_runs else None)  # the unscaled runs may all have diverged
         if shown is None:
             continue
         speedup = speedups.get(written) if written else None

@@ -1,4 +1,4 @@
-"""One row of `actbench try`: an activation against the baseline, and the verdict on its function and its scale."""
+"""One row of `actbench try`: an activation against the baseline, with its unscaled and scale-matched verdicts."""
 
 from dataclasses import dataclass
 from typing import TypedDict
@@ -16,7 +16,7 @@ from actbench.report.tables.worth import WorthFacts, worth_facts
 
 
 class MatchedFacts(TypedDict):
-    """An activation at GELU's scale, in a row of `actbench try --json`."""
+    """The scale-matched result in a row of `actbench try --json`."""
 
     input_scale: float
     output_scale: float
@@ -39,7 +39,7 @@ class DifferenceFacts(TypedDict, total=False):
 
 
 class ResultFacts(DifferenceFacts):
-    """A row of `actbench try --json`. All keys but `matched` and `worth` describe the activation as it is written."""
+    """A row of `actbench try --json`. All keys but `matched` and `worth` describe the unscaled activation."""
 
     model: str
     activation: str
@@ -61,22 +61,22 @@ class ResultFacts(DifferenceFacts):
 
 @dataclass(frozen=True, kw_only=True)
 class Result(Evidence):
-    """An activation in one model: its runs and its scale, and as an `Evidence` its differences to the baseline."""
+    """An activation's result in one model: its runs, its scale, and its differences from the baseline (`Evidence`)."""
 
     model: str
     text: str  # the activation as it was typed
-    variant: Variant  # its runs as written or, if none of those is finished, at GELU's scale
-    matched: Variant | None  # the runs that show it at GELU's scale, which may be the same or another activation's
+    variant: Variant  # the unscaled runs, or the scale-matched runs if no unscaled run is finished
+    matched: Variant | None  # the scale-matched runs; may be `variant` itself, or an equal activation's runs
     loss: Spread
-    scale: Scale  # brings it to GELU's
+    scale: Scale  # the constants that match it to GELU's scale
     baseline_scale: Scale
-    times_fewer_tokens: float | None  # by the crossing of curves
-    worth: Worth | None = None  # as written or, if it `is_used_scaled`, at GELU's scale
-    unshared: tuple[str, ...] = ()  # what keeps some of this model's runs from being pairs, as "hardware.device"
+    times_fewer_tokens: float | None  # the speed-up, from where its loss curve reaches the baseline's final loss
+    worth: Worth | None = None  # the equivalent in training tokens; scale-matched if `is_used_scaled`
+    unshared: tuple[str, ...] = ()  # keys that differ between runs and prevent pairing, such as "hardware.device"
 
     @property
     def recipe(self) -> Recipe:
-        """The recipe of its first run."""
+        """The recipe of the activation's first run."""
         return self.variant.first.recipe
 
     @property
@@ -86,27 +86,33 @@ class Result(Evidence):
 
     @property
     def tokens_per_parameter(self) -> float:
-        """How long its runs are for the size of their model."""
+        """The number of training tokens per model parameter."""
         return float(self.variant.first.summary["tokens"] / self.variant.parameters)
 
     @property
     def steps(self) -> int:
-        """How long its runs were trained."""
+        """The number of training steps of each run."""
         return self.variant.first.summary["steps"]
 
     @property
     def is_short(self) -> bool:
-        """Whether a new model saw fewer than ten tokens a parameter. A lead in longer runs may be a head start too."""
+        """Whether the model was trained from scratch on fewer than ten tokens per parameter.
+
+        A gain in longer runs can still fade with more training.
+        """
         return is_short(self.variant.first)
 
     @property
     def is_unchanged_by_matching(self) -> bool:
-        """Whether both it and the baseline are at GELU's scale as they are written."""
+        """Whether scale matching changes neither the activation nor the baseline."""
         return self.as_written is not None and self.at_matched_scale is self.as_written
 
     @property
     def scaling(self) -> str:
-        """What to do to the function to bring it to GELU's scale, or to undo its disguise; empty if nothing."""
+        """How to rescale the function to match GELU, such as "multiply it by 4". Empty if no rescaling is needed.
+
+        For a function that is the baseline up to rescaling, the constants turn it into the baseline instead.
+        """
         k, c = self.scale
         if self.is_baseline_in_disguise:
             k, c = k / self.baseline_scale.input, c / self.baseline_scale.output
@@ -118,39 +124,39 @@ class Result(Evidence):
 
     @property
     def written_words(self) -> str:
-        """`written_verdict` as people read it."""
+        """The unscaled verdict (`written_verdict`) as tables show it."""
         return in_words(self.written_verdict, self.written_effect == "level")
 
     @property
     def matched_words(self) -> str:
-        """`matched_verdict` as people read it."""
+        """The scale-matched verdict (`matched_verdict`) as tables show it."""
         return in_words(self.matched_verdict, self.matched_effect == "level")
 
     def verdict(self, baseline: str) -> str:
-        """Both verdicts in a few words, with the scale to use where that helps."""
+        """Returns the unscaled and the scale-matched verdict in a few words, with the rescaling to use if it helps."""
         written, matched = self.written_words, self.matched_words
         advice = f": {self.scaling}" if self.scaling else ""
         if self.standing == "failed runs":
-            return f"none: {written}"
+            return f"no verdict: {written}"
         if self.standing == "leads with biases":
-            return "better, but only it has biases"
+            return "better, but has extra biases"
         if self.standing == "other size":
-            return f"none: {other_size(self.parameters_ratio)}"
+            return f"no verdict: {other_size(self.parameters_ratio)}"
         if self.is_baseline_in_disguise:
-            return f"{baseline} at another scale{advice}"
+            return f"a rescaled {baseline}{advice}"
         if self.is_unchanged_by_matching or self.standing == "no verdict":
             return written
         if not self.is_scale_tested:
-            return f"{written} as written"
+            return f"{written} when unscaled"
         if written == matched:
-            return f"{written} either way" if self.written_verdict in ("better", "level", "worse") else written
+            return f"{written} at both scales" if self.written_verdict in ("better", "level", "worse") else written
         if self.standing == "beats once scaled":
-            return f"better than {baseline} once scaled{advice}"
+            return f"better than {baseline} when scale-matched{advice}"
         if self.standing == "level" and self.matched_verdict == "level":
-            return f"equivalent to {baseline} once scaled{advice}"
-        scaled = "scaled" if self.baseline_scale == UNSCALED else "both are scaled"
+            return f"equivalent to {baseline} when scale-matched{advice}"
+        scaled = "scale-matched" if self.baseline_scale == UNSCALED else "both are scale-matched"
         remedy = advice if self.standing == "level" else ""
-        return f"{written} as written, {matched} once {scaled}{remedy}"
+        return f"{written} when unscaled, {matched} when {scaled}{remedy}"
 
     def facts(self) -> ResultFacts:
         """Returns the row as JSON data."""

@@ -1,4 +1,4 @@
-"""What a trial ends with: its results, its tables and its advice, for a terminal, a notebook or a script."""
+"""The summary of a trial: its results, tables and advice, for a terminal, a notebook or a script."""
 
 from __future__ import annotations
 
@@ -39,10 +39,11 @@ from actbench.trial.settings import DECODERS, LONG_DECODERS
 
 @dataclass(frozen=True)
 class TrialSummary:
-    """What `try_activations` returns. A notebook shows it as tables, and `print` gives the command's last screen.
+    """The result of `try_activations`. A notebook shows it as tables, and `print` gives the output of `actbench try`.
 
-    `results` has a row for each model and activation. In the usual trial these are the long runs, or the short ones
-    of an activation that has no others; `first_look` has all the short ones. `site` has the options for this machine.
+    `results` has a row for each model and activation. In the default trial, these rows are from the long runs, or from
+    the short runs for an activation without long runs. `first_look` has the rows of all short runs. `site` has the
+    machine-specific command-line options, such as `--launcher` and `--jobs`.
     """
 
     trial: Trial
@@ -50,53 +51,56 @@ class TrialSummary:
     results: list[Result]
     outcome: Outcome
     site: str = ""
-    figure: Path | None = None  # unless the trial has only one model and one length
-    next_rung: str = ""  # what a ladder needs to go on
+    figure: Path | None = None  # None if the trial has only one model and one run length
+    next_rung: str = ""  # with --ladder: what is needed to train the next model size
     first_look: list[Result] = field(default_factory=list)
-    units: dict[str, Units] = field(default_factory=dict)  # by label, in the trial's last model
+    units: dict[str, Units] = field(default_factory=dict)  # active neurons and max activation, by label
     size_trends: list[SizeTrend] = field(default_factory=list)  # with --sizes or --ladder
 
     @property
     def advice(self) -> list[str]:
-        """For each activation that was asked about, what the runs show and what to do next."""
+        """For each activation in `activations`, what the runs show and what to do next."""
         return [each.sentence for each in self._conclusions.values()]
 
     @property
     def worth(self) -> list[str]:
-        """For each activation that was asked about, what its difference is worth in tokens, if that was measured."""
+        """For each activation in `activations`, its difference as an equivalent in training tokens, if measured."""
         return worth_sentences(self.trial, self.results)
 
     @property
     def training_lines(self) -> dict[str, list[str]]:
-        """For each winner, the Python that trains it in your own model as it was trained here. A block needs none."""
+        """For each activation that beats the baseline, Python code that trains it the same way in your own model.
+
+        Whole feed-forward blocks are left out, because they need no such code.
+        """
         lines = {}
         for text, rows in grouped(self.results, lambda result: result.text).items():
             last = rows[-1]
             has_verdict = len(rows) == len(self.trial.settings) or self.trial.mode.has_first_look
             wins = has_verdict and last not in self.first_look and all(row.standing in WINS for row in rows)
-            if wins and text in self.trial.asked_about and not self.trial.specs[text].is_block:
+            if wins and text in self.trial.candidates and not self.trial.specs[text].is_block:
                 scale = last.scale if last.is_used_scaled else UNSCALED
-                python = training_lines(text, scale, _coefficients_rate(last, self.trial.specs[text]))
+                python = training_lines(text, scale, _coefficients_lr(last, self.trial.specs[text]))
                 lines[last.label] = [*python, *_coefficient_settings(last)]
         return lines
 
     @property
     def report(self) -> Path | None:
-        """The report's page; None if no run is finished."""
+        """The path of the HTML report, or None if no run is finished."""
         return self.outcome.report
 
     @property
     def failed(self) -> dict[str, str]:
-        """Why each failed run has failed, by its name."""
+        """The error of each failed run, keyed by the run's name."""
         return self.outcome.failed
 
     @property
     def namesakes(self) -> dict[str, str]:
-        """The file of each label that ends in a hash, because two files define activations of one name."""
+        """Maps each label that ends in a hash to its file. Labels get a hash if two files use the same name."""
         return {result.label: result.text for result in self.results if result.variant.has_namesake}
 
     def facts(self) -> dict[str, object]:
-        """The JSON data of `actbench try --json`."""
+        """Returns the JSON data of `actbench try --json`."""
         facts: dict[str, object] = {
             "results": self._rows_with_verdicts(),
             "command": self.trial.command,
@@ -117,31 +121,33 @@ class TrialSummary:
         return facts | self.outcome.facts()
 
     def to_frame(self) -> pd.DataFrame:
-        """The rows of `facts` as a table of unrounded numbers. Nested keys are dotted, as in "matched.difference"."""
+        """Returns the rows of `facts`, unrounded, as a DataFrame. Nested keys are dotted: "matched.difference"."""
         return pd.json_normalize(self._rows_with_verdicts())
 
     def to_markdown(self) -> str:
-        """The tables, what a difference is worth or whether it holds, and the command."""
+        """Returns the tables, the conclusions and the command that reproduces them, as Markdown."""
         for_others = replace(self, site="")
         sentences = self.worth if self.trial.mode is ONE_LENGTH else for_others.advice
         paragraphs = [
             f"{markdown(sentence)}\n"
-            for sentence in (*self._beside_the_loss, *self._caution, *self._slopes, *sentences)
+            for sentence in (*self._neuron_statistics, *self._caution, *self._slopes, *sentences)
         ]
         return "\n".join([*(table.to_markdown() for table in self._tables()), *paragraphs, f"`{self.trial.command}`"])
 
     def to_text(self, width: int = 120) -> str:
-        """The last screen, which ends with the advice."""
+        """Returns the final output of `actbench try`: the tables first, and the advice last."""
         lines = [table.to_text(width) for table in self._tables()]
-        lines += [line for sentence in self._beside_the_loss for line in wrapped(strip_control_chars(sentence), width)]
-        lines.append(f"To repeat it: {self.trial.command}")
+        lines += [
+            line for sentence in self._neuron_statistics for line in wrapped(strip_control_chars(sentence), width)
+        ]
+        lines.append(f"To reproduce: {self.trial.command}")
         adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
         if adamw and self.trial.mode is not THOROUGH and not self.trial.sets("optimizer"):
             with_adamw = replace(self.trial, recipe=adamw)
-            subject = "This is" if self.trial.recipes[-1].optimizer.kind == "muon" else "The lower rungs are"
-            lines.append(f"{subject} with Muon. With AdamW the answer can differ: {with_adamw.command}")
+            subject = "These runs" if self.trial.recipes[-1].optimizer.kind == "muon" else "The smaller models"
+            lines.append(f"{subject} use Muon. The result may differ with AdamW: {with_adamw.command}")
         if self.site:
-            lines.append(f"To run it as it ran here, append: {self.site}")
+            lines.append(f"To use the same launcher and folder as here, append: {self.site}")
         lines.append(f"Report: {self.report}")
         if self.figure is not None:
             lines.append(f"Figure: {self.figure}")
@@ -161,13 +167,13 @@ class TrialSummary:
         return self.to_text()
 
     def _repr_html_(self) -> str:
-        """Jupyter shows this."""
-        sentences = [*self._beside_the_loss, *self._caution, *self._slopes, *self.worth, *self.advice]
+        """Returns the HTML that Jupyter displays."""
+        sentences = [*self._neuron_statistics, *self._caution, *self._slopes, *self.worth, *self.advice]
         paragraphs = [f"<p>{escape(sentence)}</p>" for sentence in sentences]
         return "\n".join([*(table.to_html() for table in self._tables()), *paragraphs])
 
     def with_figure(self, folder: Path) -> TrialSummary:
-        """Draws the differences over the settings into the folder, and returns the summary with the figure's path."""
+        """Plots the difference in each setting, saves the figure in `folder`, and returns a summary with its path."""
         compared = [result for result in self._all_results if not result.is_baseline]
         path = folder / self.trial.mode.figure
         if self.size_trends:
@@ -179,24 +185,27 @@ class TrialSummary:
         return replace(self, figure=path)
 
     def with_units(self, folder: Path) -> TrialSummary:
-        """Measures the baseline, and each activation that was asked about, in the last model that was trained."""
+        """Returns a summary with `units`: the active neurons and max activation of the baseline and `activations`.
+
+        They are measured in the model that trained for the most steps, and among such models in the largest.
+        """
         if not self.results:
             return self
         steps_and_model = {(result.steps, result.variant.parameters): result.model for result in self.results}
         last = [result for result in self.results if result.model == steps_and_model[max(steps_and_model)]]
-        shown = [result for result in last if result.is_baseline or result.text in self.trial.asked_about]
+        shown = [result for result in last if result.is_baseline or result.text in self.trial.candidates]
         return replace(self, units=measure_units(shown, folder))
 
     @property
-    def _beside_the_loss(self) -> list[str]:
+    def _neuron_statistics(self) -> list[str]:
         return units_lines(self.units, self.baseline)
 
     def _rows_with_verdicts(self) -> list[ResultFacts]:
-        """A script reads its verdicts here, and a first look gives none."""
+        """Returns the JSON rows. Scripts read their verdicts here, so those of short runs become "not shown"."""
         rows = _rows(self.results)
-        at_first_look = {result.model for result in self.first_look}
+        short_models = {result.model for result in self.first_look}
         for row in rows:
-            if row["model"] in at_first_look and row["verdict"] != "baseline":
+            if row["model"] in short_models and row["verdict"] != "baseline":
                 row["verdict"] = RUNS_FAILED if row["verdict"] == RUNS_FAILED else "not shown"
                 row["matched"]["verdict"] = "not shown"
                 row["below_margin"] = row["matched"]["below_margin"] = False
@@ -217,14 +226,14 @@ class TrialSummary:
 
     @property
     def _caution(self) -> list[str]:
-        """A sentence on the steps behind the advice, since no length rules out a head start."""
+        """A caveat with the number of training steps, because a gain at any length can fade with more training."""
         if not self._judged:
             return []
         length = f"Measured after {value_range([result.steps for result in self._judged])} steps."
         if self.trial.mode.has_first_look or self.trial.mode is THOROUGH:  # they compare two lengths of one model
-            return [f"{length} Still longer training may change the verdict."]
+            return [f"{length} Longer training may change the verdict."]
         longer = {DECODERS[kind]: LONG_DECODERS[kind] for kind in DECODERS}.get(self.trial.settings[0].file)
-        remedy = f" --recipe {longer} trains it for long." if longer else ""
+        remedy = f" For long runs, use --recipe {longer}." if longer else ""
         return [f"{length} {LIMIT}{remedy}"]
 
     def _tables(self) -> list[Table]:
@@ -235,8 +244,8 @@ class TrialSummary:
         return conclusions(self.trial, self.baseline, self._all_results, self.site)
 
 
-def _coefficients_rate(result: Result, spec: ActivationSpec) -> float | None:
-    """The learning rate that the activation's coefficients had; None if it has none, or --set has chosen theirs."""
+def _coefficients_lr(result: Result, spec: ActivationSpec) -> float | None:
+    """Returns the learning rate of the activation's coefficients. None if it has none, or if --set configured them."""
     if not result.variant.first.info["model"]["activation_parameters"] or _coefficient_settings(result):
         return None
     activation = example(spec.name, with_required_index(get(spec.name), spec.options), PROBE_WIDTH)
@@ -244,16 +253,16 @@ def _coefficients_rate(result: Result, spec: ActivationSpec) -> float | None:
 
 
 def _coefficient_settings(result: Result) -> list[str]:
-    """A line of comment if the recipe trained the coefficients in a way of its own, which the lines leave out."""
+    """Returns a Python comment with the coefficients' own optimiser settings, which `training_lines` omits, if any."""
     keys = {"activation", "activation_overrides"}
     settings = result.recipe.optimizer.model_dump(include=keys, exclude_defaults=True)
     if not settings or not result.variant.first.info["model"]["activation_parameters"]:
         return []
-    return [f"# also give the groups named 'activation' what this trial's optimizer had: {settings}"]
+    return [f"# also give the parameter groups named 'activation' the settings used here: {settings}"]
 
 
 def _rows(results: Sequence[Result]) -> list[ResultFacts]:
-    """Sorted by model, from the smallest, then by activation with the baseline first."""
+    """Returns the JSON rows, sorted by model size and then by activation, with the baseline first."""
 
     def order(result: Result) -> tuple[int, str, bool, str]:
         return size_with_gelu(result.variant.first), result.model, not result.is_baseline, result.label
@@ -262,5 +271,5 @@ def _rows(results: Sequence[Result]) -> list[ResultFacts]:
 
 
 def tables_of(trial: Trial, baseline: str, results: list[Result], failed: Sequence[str] = ()) -> list[Table]:
-    """The tables of these results, which need not be complete."""
+    """Returns the tables of these results, which may be incomplete."""
     return trial.mode.tables(results, baseline, trial.margin, failed) if results else []

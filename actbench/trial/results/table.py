@@ -1,4 +1,4 @@
-"""The tables of `actbench try`: each activation as it is written and at GELU's scale, with a verdict."""
+"""The tables of `actbench try`: each activation's unscaled and scale-matched difference, with a verdict."""
 
 from collections.abc import Sequence
 
@@ -10,66 +10,67 @@ from actbench.trial.results.result import Result
 
 DIGITS = 3
 OPTIMIZERS = {"adamw": "AdamW", "muon": "Muon"}
-AT_FIRST_LOOK = {"better": "ahead so far", "worse": "behind so far", "runs failed": "runs failed"}
-WRITTEN, MATCHED = "as written", "at GELU's scale"
+SHORT_RUN_WORDS = {"better": "ahead so far", "worse": "behind so far", "runs failed": "runs failed"}
+WRITTEN, MATCHED = "unscaled", "scale-matched"
+RESULT_COLUMNS = (number(f"Δ {WRITTEN}", WRITTEN), number(f"Δ {MATCHED}", MATCHED), text("verdict"))
 
 
 def tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> list[Table]:
-    """A table for each model. The last one explains the columns."""
+    """Returns a table for each model. The notes beneath the last table explain the columns."""
     by_model = grouped(results, lambda result: result.model)
-    columns = (text("activation"), number(WRITTEN), number(MATCHED), text("verdict"))
-    made = []
+    columns = (text("activation"), *RESULT_COLUMNS)
+    model_tables = []
     for model, of_model in by_model.items():
         notes = []
         if model == results[-1].model:
             notes += [*_notes(results, baseline, margin, failed), "All activations had the same learning rate."]
         rows = [_row(result, baseline) for result in of_model if not result.is_baseline]
-        made.append(Table.of("try", _title(of_model[0]), columns, rows, notes))
-    return made
+        model_tables.append(Table.of("try", _title(of_model[0]), columns, rows, notes))
+    return model_tables
 
 
 def thorough_tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> list[Table]:
-    """One table for all settings of a thorough trial, by activation."""
+    """Returns one table for all settings of `--thorough`, grouped by activation."""
     rows = []
     compared = [result for result in results if not result.is_baseline]
     for of_activation in grouped(compared, lambda result: result.text).values():
         rows.append({"setting": f"{of_activation[0].label}:", WRITTEN: "", MATCHED: "", "verdict": ""})
         rows += [{**_row(result, baseline), "setting": result.setting} for result in of_activation]
-    columns = (text("setting"), number(WRITTEN), number(MATCHED), text("verdict"))
-    rates = "In every setting each activation's learning rate was tuned with another seed. The report lists the rates."
-    notes = [*_notes(results, baseline, margin, failed), rates]
-    return [Table.of("try", f"Starting from {_title(results[0])}", columns, rows, notes)]
+    columns = (text("setting"), *RESULT_COLUMNS)
+    tuning = "In every setting, each activation's learning rate was tuned on a separate seed. The report lists them."
+    notes = [*_notes(results, baseline, margin, failed), tuning]
+    return [Table.of("try", f"The base setting is {_title(results[0])}", columns, rows, notes)]
 
 
 def lengths_tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> list[Table]:
-    """One table for the first look and the long runs, by activation. Only the long runs have verdicts."""
-    first_look = results[0].setting
+    """Returns one table for the short and the long runs, grouped by activation. Only long runs get verdicts."""
+    short_setting = results[0].setting
     rows = []
     compared = [result for result in results if not result.is_baseline]
     for of_activation in grouped(compared, lambda result: result.text).values():
         rows.append({"length": f"{of_activation[-1].label}:", WRITTEN: "", MATCHED: "", "verdict": ""})
         for result in of_activation:
             row = {**_row(result, baseline), "length": "long runs"}
-            if result.setting == first_look:
-                row |= {"length": "first look", "verdict": AT_FIRST_LOOK.get(result.written_verdict, "")}
+            if result.setting == short_setting:
+                row |= {"length": "short runs", "verdict": SHORT_RUN_WORDS.get(result.written_verdict, "")}
             rows.append(row)
-    columns = (text("length"), number(WRITTEN), number(MATCHED), text("verdict"))
+    columns = (text("length"), *RESULT_COLUMNS)
     firsts = [of_setting[0] for of_setting in grouped(results, lambda result: result.setting).values()]
     lengths = join(f"{each.recipe.total_steps:,} steps {each.setting}" for each in firsts)
-    scale = "GELU's scale is trained only where a difference needs explaining."
-    notes = [f"Each model trains for {lengths}, at one learning rate. {scale}"]
+    scale = "Scale-matched runs are trained only if an unscaled difference needs explaining."
+    notes = [f"Each model trains for {lengths}, at the same learning rate. {scale}"]
     return [Table.of("try", _title(firsts[-1]), columns, rows, [*notes, *_notes(results, baseline, margin, failed)])]
 
 
-def first_look_in_words(results: Sequence[Result], baseline: str) -> list[str]:
-    """A line for each activation's short runs, and one on what they mean."""
+def short_runs_in_words(results: Sequence[Result], baseline: str) -> list[str]:
+    """Returns a line on each activation's short runs, and a caveat that they give no verdict."""
     compared = [result for result in results if not result.is_baseline and not result.failures]
-    lines = [f"first look: {each.label} minus {baseline} is {difference_cell(each.as_written)}" for each in compared]
-    return [*lines, "a first look shows who starts fast, and signs often turn: the long runs give the verdict"]
+    lines = [f"short runs: {each.label} minus {baseline} is {difference_cell(each.as_written)}" for each in compared]
+    return [*lines, "early differences often fade or change sign, so the verdict comes from the long runs"]
 
 
 def row_in_words(result: Result, baseline: str) -> str:
-    """A result on one line."""
+    """Formats a result as one line."""
     row = _row(result, baseline)
     return f"{result.label} {row[WRITTEN]} {WRITTEN}, {row[MATCHED]} {MATCHED}: {row['verdict']}"
 
@@ -78,15 +79,15 @@ def _title(first: Result) -> str:
     run = first.variant.first
     size = f"{count(run.info['model']['parameters'])} parameters, {count(run.summary['tokens'])} tokens"
     training = f"{OPTIMIZERS[first.recipe.optimizer.kind]}, {plural(first.loss.seeds, 'seed')}"
-    return f"{first.model}: {size}, {training}; {first.label}'s loss is {first.loss.mean:.3f}"
+    return f"{first.model}: {size}, {training}; {first.label}'s validation loss is {first.loss.mean:.3f}"
 
 
 def _row(result: Result, baseline: str) -> dict[str, str]:
     matched = difference_cell(result.at_matched_scale)
     if result.is_baseline_in_disguise:
-        matched = "the same function"
+        matched = "same as baseline"
     elif result.is_unchanged_by_matching:
-        matched = "the same runs"
+        matched = "same as unscaled"
     elif not result.is_scale_tested:
         matched = "not trained"
     verdict = result.verdict(baseline)
@@ -105,12 +106,14 @@ def _row(result: Result, baseline: str) -> dict[str, str]:
 def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str]) -> list[str]:
     unigram = results[0].variant.first.summary.get("unigram_loss")
     notes = [
-        f"Each number is the held-out loss minus {baseline}'s with the same seed, in nats per token, with a 95 % "
-        "interval that is widened to agree with Holm's test of all rows. Below 0 is better."
-        + (f" Word frequencies alone give a loss of {unigram:.2f}." if unigram else ""),
-        f"At GELU's scale: f became c f(kx), as nonlinear and as large as GELU at the start{_constants(results)}.",
-        f"Equivalent: the interval includes 0, and lies within the margin of ±{margin:g}. Inconclusive: it is wider.",
-        "This compares losses at equal tokens: actbench bench step measures what a step costs.",
+        f"Δ is the validation loss minus {baseline}'s, paired by seed, in nats per token. Negative is better. Brackets "
+        "give the 95% confidence interval (CI), widened to agree with Holm's correction over all rows."
+        + (f" A unigram model has a loss of {unigram:.2f}." if unigram else ""),
+        "Unscaled: the function f as you gave it. Scale-matched: c f(kx), with k and c chosen to match GELU's "
+        f"nonlinearity and output RMS at initialisation{_constants(results)}.",
+        f"Equivalent: the CI includes 0 and lies within the margin of ±{margin:g}. "
+        "Inconclusive: the CI includes 0 and extends beyond the margin.",
+        "Losses are compared at equal training tokens. To measure the time per step, use actbench bench step.",
     ]
     caveats = {result.label: result.caveat for result in results if result.caveat}
     notes += [f"{label}: {caveat}." for label, caveat in caveats.items()]
@@ -120,7 +123,7 @@ def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
 
 
 def _constants(results: Sequence[Result]) -> str:
-    """The constants of the first model, as in " (silu: c = 0.579, k = 1.72)"."""
+    """Formats the scale-matching constants in the first model, as in " (silu: c = 0.579, k = 1.72)"."""
     scaled = [result for result in results if result.model == results[0].model and result.scale != UNSCALED]
     constants = [f"{result.label}: c = {result.scale.output:.3g}, k = {result.scale.input:.3g}" for result in scaled]
     return f" ({'; '.join(constants)})" if constants else ""

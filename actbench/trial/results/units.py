@@ -1,4 +1,4 @@
-"""The two measures that `try` shows beside the loss: units needed, and the largest input of a down projection."""
+"""Two measurements that `try` shows beside the loss: active neurons (CETT) and max activation."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,27 +18,29 @@ from actbench.store import FINDINGS
 from actbench.store.findings import UnitsFindings
 from actbench.trial.results.result import Result
 
-FOLDER = "units"  # of the analyses, within the trial's own: they are no runs that the user has asked for
+FOLDER = "units"  # holds the analyses inside the trial's folder, so that they are not listed among the user's runs
 
 
 class Units(NamedTuple):
-    """Means over an activation's seeds. `width` is the number of units in a block.
+    """An activation's share of active neurons and its max activation, averaged over seeds.
 
-    `largest_arguments` are the largest magnitudes of the activation's own inputs, in any layer and seed.
+    `percent_needed` is the share of active neurons (CETT, at +1% perplexity), and `width` the number of neurons in a
+    feed-forward block. `largest_input` is the max activation, at the down projection's input. `largest_arguments` are
+    the largest magnitudes of the activation function's own inputs, over all layers and seeds.
     """
 
     percent_needed: float
     width: float
     largest_input: float
     largest_arguments: list[float]
-    equals_baseline: bool  # on such inputs, as a gate does whose bounds are never reached
+    equals_baseline: bool  # within `largest_arguments`, such as a clamped gate whose bounds are never reached
 
     def __str__(self) -> str:
-        return f"{self.percent_needed:.0f} % ({self.percent_needed * self.width / 100:.0f} of {self.width:.0f})"
+        return f"{self.percent_needed:.0f}% ({self.percent_needed * self.width / 100:.0f} of {self.width:.0f})"
 
 
 def measure_units(results: Sequence[Result], folder: Path) -> dict[str, Units]:
-    """Measures these rows' runs, and returns the means by label. A model without such units is left out."""
+    """Measures the runs of these results, and returns the means by label. Skips models that cannot be measured."""
     measured = {}
     baseline = next((result for result in results if result.is_baseline), None)
     for result in results:
@@ -48,7 +50,7 @@ def measure_units(results: Sequence[Result], folder: Path) -> dict[str, Units]:
             with muted():
                 plans = [plan_analysis(run, "units", None, folder / FOLDER, sequences) for run in runs]
                 analyses = list(evaluate(plans))
-        except (BadInput, RunFailed):  # a whole block, or no held-out text; the verdict does not depend on this
+        except (BadInput, RunFailed):  # a custom block, or no validation data; the verdict does not need this
             continue
         values = [values_of(analysis) for analysis in analyses]
         slots = [slot for analysis in analyses for slot in analysis.read(FINDINGS, UnitsFindings)["slots"].values()]
@@ -65,33 +67,33 @@ def measure_units(results: Sequence[Result], folder: Path) -> dict[str, Units]:
 
 @torch.no_grad()
 def _are_equal_within(limits: Sequence[float], *results: Result) -> bool:
-    """Whether two trained models have the same gate in each layer, on gates and values up to these magnitudes."""
+    """Whether two trained models' gated activations agree in every layer, for gates and values within `limits`."""
     if len(limits) != 2:
         return False
     with muted():
         first, second = (activation_slots(load(result.variant.first).eval()).values() for result in results)
     generator = torch.Generator().manual_seed(0)
-    for mine, theirs in zip(first, second, strict=False):
-        if not theirs.gated or mine.block_width != theirs.block_width:
+    for activation, other in zip(first, second, strict=False):
+        if not other.gated or activation.block_width != other.block_width:
             return False
-        shape = (2, results[0].recipe.batch.length, mine.block_width or 1)
+        shape = (2, results[0].recipe.batch.length, activation.block_width or 1)
         inputs = [limit * (2 * torch.rand(shape, generator=generator) - 1) for limit in limits]
-        if not torch.allclose(mine(*map(torch.clone, inputs)), theirs(*inputs), atol=1e-5):
+        if not torch.allclose(activation(*map(torch.clone, inputs)), other(*inputs), atol=1e-5):
             return False
     return True
 
 
 def units_lines(measured: dict[str, Units], baseline: str) -> list[str]:
-    """A line for each activation, beside the baseline."""
+    """Returns a line for each activation that compares its measurements with the baseline's."""
     if baseline not in measured:
         return []
     lines = []
     for label, units in measured.items():
         if label != baseline:
-            needed = f"{label} needs {units} of its units, {baseline} {measured[baseline]}"
-            largest = f"{units.largest_input:.1f} against {measured[baseline].largest_input:.1f}"
-            lines.append(f"{needed}; largest input {largest}.")
+            active = f"{label} {units}, {baseline} {measured[baseline]}"
+            largest = f"{label} {units.largest_input:.1f}, {baseline} {measured[baseline].largest_input:.1f}"
+            lines.append(f"Active neurons (CETT, at +1% perplexity): {active}. Max activation: {largest}.")
             if units.equals_baseline:
-                inputs = f"In the trained models, its inputs stay within ±{max(units.largest_arguments):.1f}"
-                lines.append(f"{inputs}. There {label} equals {baseline}: a bound beyond that is never reached.")
+                inputs = f"In the trained models, {label}'s inputs stay within ±{max(units.largest_arguments):.1f}"
+                lines.append(f"{inputs}. In that range it equals {baseline}, so a bound beyond it is never reached.")
     return lines
