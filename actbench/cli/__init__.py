@@ -1,4 +1,4 @@
-"""The commands. Python runs this file before any of them, and so before their imports of POSIX's modules fail."""
+"""The command-line interface. This file rejects Windows before any command fails to import a POSIX-only module."""
 
 import sys
 

@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 
 N = TypeVar("N", int, float)
 
-PLOT_ROWS, MAX_COLUMNS, INDENT = 12, 72, 14  # of `show`
+PLOT_ROWS, MAX_COLUMNS, INDENT = 12, 72, 14  # the layout of `show`
 MAX_VALUES = 6  # initial values shown per parameter
 DOTS = ((0x01, 0x02, 0x04, 0x40), (0x08, 0x10, 0x20, 0x80))  # of a Braille character, by column, then by row
 
-app = typer.Typer(no_args_is_help=True, help="The activations a recipe can name.")
+app = typer.Typer(no_args_is_help=True, help="List, inspect and check activation functions.")
 
 OptionsOption = Annotated[
     list[str] | None, typer.Option("--set", metavar="OPTION=VALUE", help="An option of the activation, as in order=2.")
@@ -79,7 +79,7 @@ def show(
     set_: OptionsOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show one activation: formula, curve, starting values, options, cost and source.
+    """Show an activation's formula, curve, initial coefficients, options, cost and source.
 
     Example: actbench activations show poly_norm --set order=2
     """
@@ -98,11 +98,13 @@ def show(
 
 @app.command()
 def check(
-    name: Annotated[list[str] | None, typer.Argument(help="Names, or your own as mine.py:MyAct. None: all.")] = None,
+    name: Annotated[
+        list[str] | None, typer.Argument(help="Activation names, or your own as mine.py:MyAct. Default: all.")
+    ] = None,
     set_: OptionsOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check an activation, one verdict per line: shapes, gradients, low precision, compilation, and more.
+    """Check an activation's shapes, gradients, low-precision behaviour, compilation and more, one result per line.
 
     Example: actbench activations check ./mine.py:MyAct
     """
@@ -126,7 +128,7 @@ def check(
             not_loaded += error.problems
         if any(verdict.status == "fail" for verdict in verdicts):
             failed.append(text)
-        elif not is_block(options):  # its matrices cannot be compared with GELU alone
+        elif not is_block(options):  # a block's time includes its linear layers, so it is not comparable with GELU's
             verdicts = [*verdicts, _speed(activation, options)]
         results.append({"name": text, "passed": text not in failed, "verdicts": list(map(asdict, verdicts))})
         if not as_json:
@@ -134,14 +136,14 @@ def check(
             print("\n".join([text, *lines]), flush=True)
     if as_json:
         print_json({"activations": results})
-    if name and not_loaded:  # without names it is a broken plug-in, which is no fault of the command
+    if name and not_loaded:  # if no names were given, the cause is a broken plug-in, not bad input
         raise BadInput(not_loaded)
     if failed:
         raise RunFailed(f"{len(failed)} of {len(results)} activations fail: {', '.join(failed)}")
 
 
 def _copy(name: str, options: dict[str, Any]) -> Verdict:
-    """Whether a run can keep the activation of a user's file, and with which files."""
+    """Checks that a run can store a working copy of a user's activation, and lists the files that it would copy."""
     from actbench.activations.custom.check import Verdict
     from actbench.activations.custom.rehearsal import rehearse
     from actbench.activations.custom.sources import sources
@@ -154,7 +156,7 @@ def _copy(name: str, options: dict[str, Any]) -> Verdict:
         return Verdict("copy", "fail", str(error))
     kept = sources(name, options)
     names = [copy.partition("/")[2] or "the file" for copy in kept.copies] if kept else []
-    return Verdict("copy", "pass", f"a run keeps {', '.join(names)}")
+    return Verdict("copy", "pass", f"a run stores a copy of {', '.join(names)}")
 
 
 def _speed(name: str, options: dict[str, Any]) -> Verdict:
@@ -167,13 +169,13 @@ def _speed(name: str, options: dict[str, Any]) -> Verdict:
     rows, width = 512, activation.block_width or 3072
     cost = compare(activation, shape=(rows, width), rounds=5)
     ratios = f"{cost.time_ratio:.1f} x GELU's time, {cost.memory_ratio:.1f} x its peak memory"
-    return Verdict("speed", "note", f"{ratios}, forward and backward without a compiler at ({rows}, {width})")
+    return Verdict("speed", "note", f"{ratios}, forward and backward in eager mode at shape ({rows}, {width})")
 
 
 @app.command()
 def hinges(
     run: RunArgument,
-    count: Annotated[int, typer.Option(min=1, help="Hinges on each side, the one at zero included.")] = 4,
+    count: Annotated[int, typer.Option(min=1, help="Number of hinges on each side, including the one at zero.")] = 4,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
@@ -197,7 +199,9 @@ def hinges(
         problem = f"run {source.id} kept no sample of its activations' inputs"
         raise BadInput(Problem(problem, hint=f"it is {source.status}"))
     overrides = []
-    for slot, parts in grouped(samples, recipe_slot).items():  # experts are sampled separately but share a slot
+    for slot, parts in grouped(
+        samples, recipe_slot
+    ).items():  # experts are sampled separately but share an activation site
         try:
             placed = hinges_from(torch.cat([torch.from_numpy(samples[part]) for part in parts]), count)
         except ValueError as error:
@@ -217,7 +221,7 @@ def hinges(
 def shapes(models: Models, output: TableOutputOption = None, as_json: JsonOption = False) -> None:
     """Show learned activations' monotonicity and distance from GELU, ReLU, SiLU and their initial curve.
 
-    Per model and layer, on [-3, 3].
+    Each model and layer gets a row. The curves are compared on [-3, 3].
 
     Example: actbench activations shapes bert-nano-local-raf-s0 -o shapes.csv
     """
@@ -236,12 +240,12 @@ def formula(
     run: Annotated[list[str], typer.Argument(help="Runs of a learnable activation: folders, names, or name prefixes.")],
     output: Annotated[Path, typer.Option("-o", "--output", help="The Python file to write.")] = Path("found.py"),
     figure: Annotated[
-        Path | None, typer.Option(help="Also draw the fits over the learned curves: .svg, .png or .pdf.")
+        Path | None, typer.Option(help="Also plot the fits over the learned curves, in an .svg, .png or .pdf file.")
     ] = None,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Write what runs have learned as plain PyTorch: `exact` by layer, and `simple` with four constants.
+    """Export learned activations as plain PyTorch: `exact` for each layer, and a `simple` fit with four constants.
 
     Example: actbench activations formula runs/bert-findings-raf-* -o found.py
     """
@@ -261,20 +265,23 @@ def formula(
         print_json(formulas.facts(output))
     else:
         print(formulas.table().to_text(terminal_width()))
-        print(f"Test it on seeds that the fit has not seen: {formulas.command(output)}")
+        print(f"Evaluate it on seeds that were not used for the fit: {formulas.command(output)}")
 
 
 @app.command()
 def fit(
     target: Annotated[str, typer.Option(help="Function to fit: an activation's name, or your own as mine.py:MyAct.")],
     degrees: Annotated[str, typer.Option(help="Numerator and denominator degrees.")] = "5,4",
-    range_: Annotated[str, typer.Option("--range", help="Interval of the fit.")] = "-3,3",
+    range_: Annotated[str, typer.Option("--range", help="Input range of the fit.")] = "-3,3",
     version: Annotated[Literal["A", "B", "C", "D", "N"], typer.Option(help="Denominator form.")] = "A",
     minimize: Annotated[Literal["max", "rms"], typer.Option(help="Error to minimise: maximum or RMS.")] = "max",
-    output: Annotated[Path | None, typer.Option("-o", "--output", help="A .json file that recipes can name.")] = None,
+    output: Annotated[
+        Path | None,
+        typer.Option("-o", "--output", help="A .json file for the coefficients, to use as raf's init option."),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Fit a rational activation (raf) to another one; prints its errors and what to put into a recipe.
+    """Fit a rational activation (raf) to a target function, and print the fit's errors and a recipe snippet.
 
     Example: actbench activations fit --target gelu --degrees 5,4 -o gelu54.json
     """
@@ -354,7 +361,7 @@ def _properties(description: Description) -> Iterator[tuple[str, str]]:
         symbol = f" ({parameter.symbol})" if parameter.symbol else ""
         values = [f"{value:.6g}" for value in parameter.start[:MAX_VALUES]]
         more = [f"... ({len(parameter.start)} values)"] if len(parameter.start) > MAX_VALUES else []
-        yield "learns", f"{parameter.name}{symbol}, initially {', '.join(values + more)}"
+        yield "trainable", f"{parameter.name}{symbol}, initially {', '.join(values + more)}"
     if description.coefficients:
         yield (
             "trained with",
@@ -365,7 +372,7 @@ def _properties(description: Description) -> Iterator[tuple[str, str]]:
 
 
 def draw(points: Sequence[tuple[float, float]], columns: int, rows: int) -> list[str]:
-    """The curve through the points (x, y) in Braille characters, both axes dotted, with the ends of both ranges.
+    """Draws the curve through the points (x, y) in Braille characters, with dotted axes and their limits.
 
     Returns `rows` + 1 lines, none longer than `columns`. The x values must ascend, and all values must be finite.
     """

@@ -15,7 +15,7 @@ from actbench.cli.options import (
     JsonOption,
     RunsArgument,
     RunsOption,
-    check_text_is_named,
+    check_corpus_is_given,
     find_runs_of_kind,
     parse_seeds,
     runs_or_imports,
@@ -35,7 +35,7 @@ app = typer.Typer(no_args_is_help=True, help="Inspect trained models.")
 
 SequencesOption = Annotated[
     int | None,
-    typer.Option(min=1, help="Number of sequences, spread over the text. Default: 256; for hf:MODEL, 8,192 tokens."),
+    typer.Option(min=1, help="Number of sequences, spread over the corpus. Default: 256; for hf:MODEL, 8,192 tokens."),
 ]
 
 
@@ -55,10 +55,11 @@ class AnalysisOptions:
 @app.command()
 @shared_options
 def rank(options: AnalysisOptions) -> None:
-    """Rank of the feed-forward matrices by layer: effective rank, share of singular values above 1 %, stable rank.
+    """Measure the rank of the feed-forward weight matrices in each layer.
 
-    For runs trained with logging.ranks, a second figure, FILE-training, shows the ranks over training, and with
-    --table so does a second table.
+    Reports the effective rank, the share of singular values above 1% of the largest, and the stable rank. For runs
+    trained with logging.ranks, a second figure, FILE-training, shows the ranks over training. With --table, so does a
+    second table.
 
     Example: actbench analyze rank bert-nano-local-gelu-s0 bert-nano-local-raf-s0 -o rank.svg
     """
@@ -68,7 +69,9 @@ def rank(options: AnalysisOptions) -> None:
 @app.command()
 @shared_options
 def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
-    """Cosine similarity of hidden states between layers, as a heat map; FILE-adjacent shows each layer and the next.
+    """Plot the cosine similarity of hidden states between layers, as a heat map.
+
+    A second figure, FILE-adjacent, shows the similarity of each layer to the next.
 
     Example: actbench analyze similarity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o similarity.svg
     """
@@ -78,10 +81,10 @@ def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences:
 @app.command()
 @shared_options
 def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
-    """Active neurons, max activation, dead neurons and gradient norms, by layer.
+    """Measure active neurons, max activation, dead neurons and gradient norms in each layer.
 
-    FILE-units has the first two, and FILE-histograms the inputs and outputs of each activation. A published model is
-    named as hf:MODEL, with --corpus.
+    The figure FILE-units shows active neurons and max activation. FILE-histograms shows the inputs and outputs of each
+    activation. To analyse a published model, give hf:MODEL and --corpus.
 
     Example: actbench analyze activity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o activity.svg
     """
@@ -91,7 +94,7 @@ def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: S
 @app.command()
 @shared_options
 def coefficients(options: AnalysisOptions) -> None:
-    """How the coefficients of learnable activations moved over training, by layer.
+    """Plot the coefficients of learnable activations over training, for each layer.
 
     Example: actbench analyze coefficients bert-nano-local-raf-s0 -o coefficients.svg
     """
@@ -109,10 +112,15 @@ def coefficients(options: AnalysisOptions) -> None:
 @app.command()
 def approximation(
     targets: Annotated[
-        str, typer.Option(help="Comma-separated: square, sine, runge (of x), product, ripple (of x and y).")
+        str,
+        typer.Option(
+            help="Target functions, comma-separated: square, sine, runge (of x), product, ripple (of x and y)."
+        ),
     ] = "square,sine,ripple",
-    activations: Annotated[str, typer.Option(help="Comma-separated.")] = "relu,gelu,poly_relu,poly_norm,raf",
-    sizes: Annotated[str, typer.Option(help="Parameters of the networks, comma-separated.")] = "16,32,64,128",
+    activations: Annotated[
+        str, typer.Option(help="Activations, comma-separated.")
+    ] = "relu,gelu,poly_relu,poly_norm,raf",
+    sizes: Annotated[str, typer.Option(help="Parameter counts of the networks, comma-separated.")] = "16,32,64,128",
     seeds: Annotated[str, typer.Option(help="Initialisation seeds, as in 0-4 or 0,1,7.")] = "0-4",
     output: Annotated[Path, typer.Option("-o", "--output", metavar="FILE", help="An .svg, .png or .pdf file.")] = Path(
         "approximation.svg"
@@ -121,10 +129,10 @@ def approximation(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Fit smooth functions with small networks of each activation, and fit how the error falls with the parameters.
+    """Fit smooth functions with small networks, and estimate how each activation's error scales with network size.
 
     Networks have one hidden layer and equal parameter counts across activations. Fits are stored and reused.
-    --table FILE writes the slopes, and FILE-errors each size's errors.
+    --table FILE writes the slopes, and FILE-errors gets the errors at each size.
 
     Example: actbench analyze approximation --targets square --activations relu,poly_relu --sizes 16,32,64 --seeds 0-4
     """
@@ -161,7 +169,7 @@ def _analyze(
 ) -> None:
     """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
     if analysis != "rank":
-        check_text_is_named(options.run, corpus)
+        check_corpus_is_given(options.run, corpus)
     models = _models(options)
     parents = list(models.values())
     if analysis != "rank" and not corpus:
@@ -175,7 +183,7 @@ def _analyze(
 
     output = options.output or Path(f"{analysis}.svg")
     figure_format(output)
-    # Maxima and shares of dead units depend on how much is read, so all models read sequences of one length.
+    # Maxima and the share of dead neurons depend on the number of tokens, so all models use one sequence length.
     length = min(parent.recipe.batch.length for parent in parents)
     if sequences is None and any(reference.startswith(PUBLISHED) for reference in options.run):
         sequences = max(1, BATCH_TOKENS // length)
@@ -224,7 +232,7 @@ def _models(options: AnalysisOptions) -> dict[str, Run]:
 
 
 def _check_one_corpus(runs: list[Run]) -> None:
-    """Raises BadInput if the runs' held-out data are from different corpora, so that their rows would not compare."""
+    """Raises BadInput if the runs' held-out data are from different corpora, which makes their rows incomparable."""
     run_of = {}
     for run in runs:
         data: Mapping[str, Any] = run.info["data"]
@@ -233,11 +241,11 @@ def _check_one_corpus(runs: list[Run]) -> None:
     if len(run_of) > 1:
         first, second, *_ = run_of.values()
         message = f"{first} and {second} were trained on different corpora, so their held-out data differ"
-        raise BadInput(Problem(message, hint="name one text for all with --corpus, or analyse them one by one"))
+        raise BadInput(Problem(message, hint="give one corpus for all with --corpus, or analyse them one by one"))
 
 
 def _contents(corpus: Mapping[str, Any]) -> tuple[object, ...]:
-    """What a recorded corpus consists of, wherever its files lie."""
+    """Returns a key that identifies a recorded corpus by its contents, regardless of where its files are."""
     files = frozenset(file["sha256"] for file in corpus.get("files", ()))
     parts = frozenset(map(_contents, corpus.get("parts", ())))
     return corpus.get("source"), corpus.get("dataset"), corpus.get("subset"), files, parts

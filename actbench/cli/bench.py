@@ -1,4 +1,4 @@
-"""`actbench bench`: what things cost on this machine."""
+"""`actbench bench`: benchmark time and memory on this machine."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def _writable(paths: list[Path] | None) -> list[Path] | None:
             problems.append(Problem(f"no such folder: {path.parent}", str(path)))
         elif path.suffix == ".md" and (page := _page(path)) and not re.search(r"<!-- actbench bench .* -->\n", page):
             hint = "add the lines <!-- actbench bench peers --> and <!-- end of actbench bench peers -->, or the like"
-            problems.append(Problem("has no place for the results", str(path), hint=hint))
+            problems.append(Problem("has no marked section for the results", str(path), hint=hint))
     if problems:
         raise BadInput(problems)
     return paths
@@ -38,7 +38,12 @@ def _writable(paths: list[Path] | None) -> list[Path] | None:
 
 OutputOption = Annotated[
     list[Path] | None,
-    typer.Option("-o", "--output", help="Also write a .md page's section, or a .json file.", callback=_writable),
+    typer.Option(
+        "-o",
+        "--output",
+        help="Also write the results to a .json file, or to their section of a .md page.",
+        callback=_writable,
+    ),
 ]
 
 app = typer.Typer(no_args_is_help=True, help="Benchmark time and memory on this machine.")
@@ -52,16 +57,18 @@ def activations(
     dtypes: Annotated[str, typer.Option(help="Input dtypes: fp32, bf16.")] = "fp32,bf16",
     modes: Annotated[str, typer.Option(help="Execution modes: eager, compiled (as in training).")] = "eager,compiled",
     shapes: Annotated[str, typer.Option(help="Rows and width of the inputs.")] = "2048x3072,8192x1024",
-    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating GELU and the candidate.")] = 30,
+    rounds: Annotated[
+        int, typer.Option(min=2, help="Timing rounds, alternating between GELU and the activation.")
+    ] = 30,
     peers: Annotated[bool, typer.Option("--peers", help="Also time third-party raf and poly_norm code.")] = False,
     in_model: Annotated[
-        bool, typer.Option("--in-model", help="Also whole training steps of a BERT and a GPT.")
+        bool, typer.Option("--in-model", help="Also time whole training steps of a BERT and a GPT.")
     ] = False,
     sequences: Annotated[int, typer.Option(min=1, help="128-token sequences per --in-model step.")] = 16,
     output: OutputOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Time and peak memory of activations, forward and backward, as ratios to GELU.
+    """Measure the time and peak memory of activations' forward and backward passes, relative to GELU.
 
     Example: actbench bench activations raf --modes compiled --dtypes fp32 --shapes 2048x3072
     """
@@ -77,7 +84,7 @@ def peers(
     name: Annotated[
         list[str] | None, typer.Argument(help="Comparisons, as in bert-hf-fp32. Default: all but gpt-125m.")
     ] = None,
-    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating both sides.")] = 8,
+    rounds: Annotated[int, typer.Option(min=2, help="Timing rounds, alternating between the two implementations.")] = 8,
     glue: Annotated[
         Path | None, typer.Option(help="A folder with GLUE's TSV files, for glue-cola and glue-rte.")
     ] = None,
@@ -86,7 +93,7 @@ def peers(
 ) -> None:
     """Measure actbench's speed-up over alternatives: Hugging Face's Trainer and a plain training loop.
 
-    Installs nothing: missing peers are skipped. The full benchmark takes about 15 minutes.
+    Alternatives that are not installed are skipped. The full benchmark takes about 15 minutes.
 
     Example: actbench bench peers gpt-loop tokenising --rounds 5
     """
@@ -99,7 +106,7 @@ def peers(
 def step(
     recipe: RecipeOption,
     overrides: SetOption = None,
-    steps: Annotated[int, typer.Option(min=2, help="Steps to measure, after three to warm up.")] = 20,
+    steps: Annotated[int, typer.Option(min=2, help="Steps to measure, after three warm-up steps.")] = 20,
     peak: Annotated[float | None, typer.Option(help="The hardware's peak TFLOP/s. Default: measured.")] = None,
     output: OutputOption = None,
     as_json: JsonOption = False,
@@ -125,17 +132,17 @@ def step(
 @app.command()
 def growth(
     part: Annotated[
-        list[str] | None, typer.Argument(help="width, depth, length, batch, text, studies. Default: all.")
+        list[str] | None, typer.Argument(help="What to vary: width, depth, length, batch, text, studies. Default: all.")
     ] = None,
-    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating between the sizes.")] = 7,
-    text_mb: Annotated[str, typer.Option(help="Sizes of the texts to pack, in MB.")] = "1,4,16,64",
+    rounds: Annotated[int, typer.Option(min=2, help="Timing rounds, alternating between the sizes.")] = 7,
+    text_mb: Annotated[str, typer.Option(help="Corpus sizes to tokenise and pack, in MB.")] = "1,4,16,64",
     runs: Annotated[str, typer.Option(help="Numbers of runs in the studies.")] = "1,2,4,8",
     output: OutputOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """How time and memory grow with width, depth, length and batch, with the text's size and the number of runs.
+    """Measure how time and memory grow with width, depth, sequence length, batch size, corpus size and number of runs.
 
-    Works in temporary folders and leaves no run behind. Everything takes some minutes on two cores.
+    Works in temporary folders and leaves no run behind. The full benchmark takes a few minutes on two cores.
 
     Example: actbench bench growth length text --text-mb 10,100,1000
     """
@@ -151,8 +158,10 @@ def tricks(
     layers: Annotated[int, typer.Option(min=1, help="Model depth.")] = 4,
     width: Annotated[int, typer.Option(min=8, help="Model width, a multiple of 8.")] = 256,
     vocabulary: Annotated[int, typer.Option(min=300, help="Vocabulary size.")] = 8192,
-    sequences: Annotated[int, typer.Option(min=1, help="Sequences in a step, of 128 tokens each.")] = 16,
-    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating steps with and without it.")] = 5,
+    sequences: Annotated[int, typer.Option(min=1, help="Sequences per step, of 128 tokens each.")] = 16,
+    rounds: Annotated[
+        int, typer.Option(min=2, help="Timing rounds, alternating with and without the optimisation.")
+    ] = 5,
     output: OutputOption = None,
     as_json: JsonOption = False,
 ) -> None:

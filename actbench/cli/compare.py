@@ -12,7 +12,7 @@ from actbench.cli.options import (
     JsonOption,
     LookInOption,
     runs_to_compare,
-    with_tuned_rates,
+    with_tuned_lr,
 )
 from actbench.cli.output import TableOption, print_tables, write_table
 from actbench.files import RUNS
@@ -29,7 +29,7 @@ def compare(
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare loss curves: where each crosses the baseline's final loss, as PolyCom measures its speed-up.
+    """Measure speed-ups from where each loss curve reaches the baseline's final loss, as in the PolyCom paper.
 
     Runs of one recipe are paired by seed. To test final losses and scores, see actbench runs test. For two single runs
     side by side, see actbench runs compare.
@@ -41,7 +41,7 @@ def compare(
     from actbench.report.figures.results import plot_speedups
     from actbench.report.tables.costs import speedup_table
 
-    named, tuned_keys, tuning_runs = with_tuned_rates(runs_to_compare(run, runs))
+    named, tuned_keys, tuning_runs = with_tuned_lr(runs_to_compare(run, runs))
     results = speedups(named, baseline or default_baseline(named), curve, tuned_keys, tuning_runs)
     plot_speedups(results, output, curve)
     results_table = speedup_table(results, curve, named)

@@ -9,7 +9,7 @@ from actbench.cli.output import print_facts, print_json, print_rows, readable
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import log
 
-app = typer.Typer(no_args_is_help=True, help="Tokenise and pack texts before training; list and clear the cache.")
+app = typer.Typer(no_args_is_help=True, help="Tokenise and pack a corpus before training; list and clear the cache.")
 
 
 @app.command()
@@ -17,11 +17,12 @@ def prepare(
     recipe: RecipeOption,
     overrides: SetOption = None,
     jobs: Annotated[
-        int | None, typer.Option(min=1, help="Tokeniser processes; default: one per core. Tokens are unaffected.")
+        int | None,
+        typer.Option(min=1, help="Number of tokenizer processes; does not affect the tokens. Default: one per core."),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Tokenise and pack a recipe's texts into the cache, where training finds them.
+    """Tokenise and pack a recipe's corpus and validation sets into the cache, where training finds them.
 
     If interrupted, run it again to resume.
 
@@ -39,7 +40,7 @@ def prepare(
     with interruptible("stopped; the same command resumes from the finished shards"):
         corpus, texts = prepare_recipe(loaded, jobs or cores())
     seconds, splits = time.perf_counter() - began, corpus.facts["splits"]
-    is_text = "bytes" in splits["train"]  # of token files only the tokens are known
+    is_text = "bytes" in splits["train"]  # a pre-tokenised corpus has no size in bytes
     size = sum(split["bytes"] for split in splits.values()) if is_text else None
     sets = {name: text.facts for name, text in texts.items()}
     facts = {
@@ -59,7 +60,7 @@ def prepare(
 
 @app.command("list")
 def list_(as_json: JsonOption = False) -> None:
-    """List what the cache holds, finished or not, and how large it is.
+    """List the cache's entries and their sizes, including unfinished entries.
 
     Example: actbench data list
     """
@@ -92,7 +93,9 @@ def remove(
     removed = [name for name in folders if name.startswith(tuple(entry))]
     if builtin.ENTRY in removed and builtin.ENTRY not in entry and not builtin.can_be_rebuilt():
         removed.remove(builtin.ENTRY)
-        log.info(f"kept {builtin.ENTRY}: the packages installed now give another text (to remove it, name it in full)")
+        log.info(
+            f"kept {builtin.ENTRY}: the installed packages now give a different corpus (to remove it, name it in full)"
+        )
     freed = sum(cache.remove(folders[name]) for name in removed)
     if as_json:
         print_json({"removed": removed, "bytes": freed})

@@ -1,4 +1,4 @@
-"""`actbench eval`: measure finished runs."""
+"""`actbench eval`: evaluate finished runs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from actbench.cli.options import (
     JsonOption,
     LiteralEndOption,
     RunsOption,
-    check_text_is_named,
+    check_corpus_is_given,
     find_runs_of_kind,
     runs_or_imports,
 )
@@ -28,7 +28,7 @@ from actbench.report.tables.layout import wrapped
 if TYPE_CHECKING:
     from actbench.store import Run
 
-app = typer.Typer(no_args_is_help=True, help="Measure finished runs.")
+app = typer.Typer(no_args_is_help=True, help="Evaluate finished runs.")
 
 RUN_OR_PUBLISHED = "folders, names, or name prefixes of runs; or hf: and a published model's folder or hub ID."
 PERPLEXITY = (
@@ -40,12 +40,14 @@ PERPLEXITY = (
 @app.command()
 def transfer(
     run: Annotated[list[str], typer.Argument(help="Runs fine-tuned with --keep-weights: folders or names.")],
-    task: Annotated[str, typer.Option(help="snli, nli, squad or triviaqa; or table, for more rows of your own.")],
+    task: Annotated[
+        str, typer.Option(help="snli, nli, squad or triviaqa; or table, for a test set of your own dataset.")
+    ],
     data: Annotated[Path, typer.Option(help="The test file, as in snli_1.0_test.txt or .jsonl, or SQuAD's JSON.")],
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Zero-shot transfer: a run fine-tuned on MNLI tested on SNLI, one fine-tuned on SQuAD tested on TriviaQA.
+    """Evaluate zero-shot transfer of a fine-tuned run, such as from MNLI to SNLI, or from SQuAD to TriviaQA.
 
     The result is stored as a run and reused.
 
@@ -72,13 +74,15 @@ def transfer(
 
 @app.command()
 def predictions(
-    run: Annotated[list[str], typer.Argument(help="One run per task, tuned with --keep-weights.")],
-    data: Annotated[Path, typer.Option(help="The folder with GLUE's test sets; or a file like your own table.")],
+    run: Annotated[list[str], typer.Argument(help="One run per task, fine-tuned with --keep-weights.")],
+    data: Annotated[
+        Path, typer.Option(help="The folder with GLUE's test sets, or a file with the columns of your own dataset.")
+    ],
     out: Annotated[Path, typer.Option("--out", "-o", help="A new folder for the files.")] = Path("submission"),
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Predict GLUE's unlabelled test sets with fine-tuned runs, in the leaderboard's file format; or your own rows.
+    """Write fine-tuned runs' predictions for GLUE's test sets, in the leaderboard's format, or for your own data.
 
     Example: actbench eval predictions runs/*-cola-all-s0-???????? --data GLUE -o submission
     """
@@ -102,22 +106,25 @@ def predictions(
 
 @app.command("zero-shot")
 def zero_shot(
-    run: Annotated[list[str], typer.Argument(help=f"Decoders: {RUN_OR_PUBLISHED}")],
+    run: Annotated[list[str], typer.Argument(help=f"GPTs: {RUN_OR_PUBLISHED}")],
     tasks: Annotated[
-        str, typer.Option(help="Comma-separated: piqa,arc_easy,sciq,boolq,lambada,blimp, or lm-evaluation-harness'.")
+        str,
+        typer.Option(
+            help="Comma-separated: piqa,arc_easy,sciq,boolq,lambada,blimp, or tasks of lm-evaluation-harness."
+        ),
     ],
     data: Annotated[Path | None, typer.Option(help="The folder that holds the tasks' folders.")] = None,
     limit: Annotated[
         int | None, typer.Option(min=1, help="Score a subset: this many items per task or BLiMP paradigm.")
     ] = None,
-    batch_size: Annotated[int, typer.Option(min=1, help="Sequences at once; scores do not depend on it.")] = 32,
+    batch_size: Annotated[int, typer.Option(min=1, help="Sequences per batch; scores do not depend on it.")] = 32,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
     literal_end_of_text: LiteralEndOption = None,
 ) -> None:
-    """Score decoders on tasks without training on them, by the likelihood of continuations, in fp32.
+    """Evaluate GPTs on zero-shot tasks, by the likelihood of each continuation, in fp32.
 
-    It gives the accuracy, and the bits per byte of the right answer. Each task's result is stored as a run and reused.
+    Reports accuracy, and the bits per byte of the correct answer. Each task's result is stored as a run and reused.
 
     Example: actbench eval zero-shot gpt-nano-gelu-s0 --tasks piqa,arc_easy,lambada,blimp --data eval
     """
@@ -147,18 +154,20 @@ def perplexity(
     as_json: JsonOption = False,
     literal_end_of_text: LiteralEndOption = None,
     length: Annotated[
-        int | None, typer.Option(min=8, help="Tokens in a sequence; by default the most that all the models read.")
+        int | None,
+        typer.Option(min=8, help="Sequence length in tokens. Default: the shortest of the models' own lengths."),
     ] = None,
 ) -> None:
-    """Perplexity on a run's held-out documents or any text, over whole sequences; for BERT at fixed masked tokens.
+    """Measure perplexity on a run's held-out documents, or on any corpus.
 
-    The result is stored as a run and reused.
+    A GPT is scored on whole sequences, and a BERT on a fixed set of masked tokens. The result is stored as a run and
+    reused.
 
     Example: actbench eval perplexity bert-nano-local-raf-s0
     """
     from actbench.evaluation.kinds import check_pretrained
 
-    check_text_is_named(run, corpus)
+    check_corpus_is_given(run, corpus)
     parents = runs_or_imports(run, runs, check_pretrained)
 
     from actbench.evaluation.evaluate import evaluate
@@ -170,8 +179,8 @@ def perplexity(
     measured = {plan.folder: plan.parent for plan in plans}
     results = []
     for done in evaluate(plans):
-        facts = {"length": done.recipe.batch.length, **_facts(done)}  # a result that does not say has that of training
-        if facts.get("trained_share") is None:  # the training data may be at hand now
+        facts = {"length": done.recipe.batch.length, **_facts(done)}  # the summary's own length, if any, overrides this
+        if facts.get("trained_share") is None:  # the training data may be available by now
             text = Text(measured[done.folder], tuple(corpus or ()), literal_end_of_text)
             facts["trained_share"] = text.trained_share()
         results.append({key: facts.get(key) for key in keys})
@@ -182,7 +191,7 @@ def perplexity(
 
 
 def _perplexity_row(result: dict[str, Any]) -> list[str]:
-    """Returns a result's cells. The text's cell says if it is training data, or unknown to the tokenizer."""
+    """Returns a result's cells. The corpus cell notes any overlap with the training data, and unknown tokens."""
     from actbench.config.corpus import TOLERATED_SHARE
     from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN
 
@@ -196,7 +205,7 @@ def _perplexity_row(result: dict[str, Any]) -> list[str]:
 
 def _print_why_no_bits(model: object, lost: Any) -> None:
     if lost:
-        note = f"The tokenizer of {model} drops {join(lost)}, so there are no bits per byte."
+        note = f"The tokenizer of {model} drops {join(lost)}, so bits per byte cannot be computed."
         print("\n".join(wrapped(note, terminal_width())))
 
 
@@ -225,7 +234,7 @@ def _print(results: list[dict[str, object]], columns: tuple[str, ...], rows: lis
 
 
 def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
-    """Prints each model's scores and, if it has all of several tasks, their mean."""
+    """Prints each model's scores. If there are several tasks and the model has all scores, also prints their mean."""
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.suites import task_score
     from actbench.report.tables.scores import marked_task
@@ -252,9 +261,9 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
     if any(run.answers_constantly for run in finished):
         notes.append(ON_CONSTANT)
     if any("bits_per_byte" in run.summary for run in finished):
-        notes.append("bits_per_byte is the loss on the right answer: lower is better.")
+        notes.append("bits_per_byte is the loss on the correct answer: lower is better.")
     if any(run.summary["cut_items"] for run in finished):
-        notes.append("Items that are longer than the model's context are cut at their start.")
+        notes.append("Items that are longer than the model's context are truncated from the left.")
     for note in notes:
         print("\n".join(wrapped(note, terminal_width())))
     for model, lost in {run.info["parent"]: run.summary.get("tokenizer_drops") for run in finished}.items():

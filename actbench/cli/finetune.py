@@ -45,11 +45,14 @@ class FinetuneOptions:
         str | None,
         typer.Option(
             metavar="NAME|{...}",
-            help="With hf:MODEL, put this in every layer, as in raf or '{name: raf, degrees: [3, 2]}'.",
+            help="With hf:MODEL, the activation to swap into every layer, as in raf or '{name: raf, degrees: [3, 2]}'.",
         ),
     ] = None
     train_size: Annotated[
-        str, typer.Option("--train-size", metavar="N|all", help="Number of training examples, drawn per seed.")
+        str,
+        typer.Option(
+            "--train-size", metavar="N|all", help="Number of training examples; each seed takes a random subset."
+        ),
     ] = "all"
     seeds: Annotated[str, typer.Option("--seeds", help="Fine-tuning seeds, as in 0-4 or 0,1,7.")] = "0"
     tune: Annotated[
@@ -66,7 +69,9 @@ class FinetuneOptions:
     protocol: Annotated[
         str,
         typer.Option(
-            metavar="raft|official", help="Choose the epoch on a part of the training set, or on the development set."
+            metavar="raft|official",
+            help="Select the best epoch on a held-out part of the training set (raft), "
+            "or on the development set (official).",
         ),
     ] = "raft"
     keep_weights: Annotated[
@@ -80,10 +85,10 @@ class FinetuneOptions:
     jobs: Annotated[int, typer.Option(min=1, help="Number of parallel runs; they share the cores.")] = 1
     runs: RunsOption = RUNS
     as_json: JsonOption = False
-    epochs: Annotated[int | None, typer.Option(help="Epochs at most; short for --set epochs=N.")] = None
+    epochs: Annotated[int | None, typer.Option(help="Maximum number of epochs; short for --set epochs=N.")] = None
 
     def __post_init__(self) -> None:
-        """Refuses a wrong kind of run before a command has imported torch."""
+        """Rejects the wrong kind of run early, before the slow import of torch."""
         from actbench.evaluation.kinds import check_pretrained
 
         check_start(self.from_run, self.runs, check_pretrained)
@@ -126,20 +131,27 @@ def table(
         str, typer.Option(help="A CSV, TSV, JSON Lines or Parquet file, or a folder with train and validation files.")
     ],
     validation: Annotated[
-        str | None, typer.Option(metavar="FILE", help="The table to score on; without one, a fifth is held out.")
+        str | None, typer.Option(metavar="FILE", help="The validation table. Default: a fifth of the data is held out.")
     ] = None,
     text: Annotated[
-        list[str] | None, typer.Option(metavar="COLUMN", help="The column of the text; give it twice for a pair.")
+        list[str] | None, typer.Option(metavar="COLUMN", help="The text column; give it twice for sentence pairs.")
     ] = None,
-    label: Annotated[str | None, typer.Option(metavar="COLUMN", help="The column of the label.")] = None,
+    label: Annotated[str | None, typer.Option(metavar="COLUMN", help="The label column.")] = None,
     kind: Annotated[
-        str | None, typer.Option(metavar="classes|score", help="What the labels are, where their values do not tell.")
+        str | None,
+        typer.Option(
+            metavar="classes|score",
+            help="Classification (classes) or regression (score). Default: inferred from the labels.",
+        ),
     ] = None,
-    name: Annotated[str | None, typer.Option(help="The task's name in runs and reports, if not the file's.")] = None,
+    name: Annotated[
+        str | None, typer.Option(help="The task's name in runs and reports. Default: the file's name.")
+    ] = None,
 ) -> None:
-    """Fine-tune on your own table of one or two texts and a label: classes, as words or numbers, or a score.
+    """Fine-tune on your own dataset: a table with one or two text columns and a label column.
 
-    Columns with usual names, such as text and label, are found without options.
+    Labels are classes, as words or numbers, or regression scores. Columns with common names, such as text and label,
+    are found automatically.
 
     Example: actbench finetune table --from bert-nano-local-raf-s0 --data reviews.csv --text review --label stars
     """
@@ -155,7 +167,7 @@ def probes(
         str, typer.Option(help="Comma-separated: probe_swap,probe_order,probe_overlap,probe_shuffle, or all.")
     ] = "all",
 ) -> None:
-    """Fine-tune on built-in stand-in tasks, for a machine without GLUE. Their scores are not GLUE scores.
+    """Fine-tune on built-in synthetic tasks, for a machine without GLUE. Their scores are not GLUE scores.
 
     Example: actbench finetune probes --from bert-nano-local-raf-s0 --train-size 100 --seeds 0-4
     """
@@ -277,7 +289,7 @@ def _follow_up(options: FinetuneOptions, task_keys: dict[str, Any]) -> AnyFinetu
 
 
 def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, options: FinetuneOptions) -> None:
-    """Trains the unfinished runs in several processes, each with a share of the cores. Their folders have the results.
+    """Trains the unfinished runs in several processes that share the cores. The results are in the runs' folders.
 
     Raises Interrupted after a signal; finished runs are kept.
     """
@@ -317,7 +329,7 @@ def _parent(options: FinetuneOptions) -> Run | ImportPlan:
 
 
 class OverTasks(TypedDict):
-    """The mean over tasks, and which of them are stand-ins or subsets."""
+    """The mean over tasks, and which of them are synthetic or subsets."""
 
     tasks: list[str]
     mean: float
@@ -343,7 +355,7 @@ def _over_tasks(tasks: Sequence[TaskData], average: Spread) -> OverTasks:
 def _print_scores(
     tasks: Sequence[TaskData], runs: Sequence[Run], over_tasks: OverTasks | None, choices: Mapping[str, Choice]
 ) -> None:
-    """Prints a row for each task, metric and evaluation set; then, if there is one, the mean over tasks and its parts.
+    """Prints a row for each task, metric and evaluation set, and then the mean over tasks, if there is one.
 
     Given `choices` per task, also prints how many grid points were tried and which was chosen.
     """
@@ -352,7 +364,7 @@ def _print_scores(
     rows = []
     for data in tasks:
         task, choice = data.task, choices.get(data.task.name)
-        name = f"{task.name} (stand-in)" if task.stand_in else task.name
+        name = f"{task.name} (synthetic)" if task.stand_in else task.name
         chosen = [str(choice.points), choice.chosen.words] if choice else []
         for evaluation_set in data.evaluation:  # MNLI has two sets, of which one may be absent
             for metric in dict.fromkeys([*task.metrics, task.headline]):
@@ -366,7 +378,7 @@ def _print_scores(
     print_rows(heads, [[readable("score", cell) for cell in [*row, *[None] * (len(heads) - len(row))]] for row in rows])
     if over_tasks:
         remarks = dict.fromkeys(over_tasks["subsets"], " (a subset of the published set)")
-        remarks |= dict.fromkeys(over_tasks["stand_ins"], " (stand-in)")
+        remarks |= dict.fromkeys(over_tasks["stand_ins"], " (synthetic)")
         names = [f"{name}{remarks.get(name, '')}" for name in over_tasks["tasks"]]
         print(f"The mean is over {', '.join(names)}. {how_counted(over_tasks['evaluation_sets'])}")
     elif subsets := [data.task.name for data in tasks if data.facts.get("subset")]:

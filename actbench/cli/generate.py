@@ -20,7 +20,7 @@ def generate(
     as_json: JsonOption = False,
     literal_end_of_text: LiteralEndOption = None,
 ) -> None:
-    """Continue a text with a decoder: a run of a GPT.
+    """Generate text from a prompt with a trained GPT.
 
     Example: actbench generate gpt-nano-gelu-s0 "The function returns" --temperature 0.8
     """

@@ -5,30 +5,30 @@ from typing import Any
 
 from typer.core import TyperGroup
 
-# The top-level commands, by what a user wants to do. A summary fits a line of 80 columns.
+# The top-level commands, grouped by what a user wants to do. Each summary must fit on one line of 80 columns.
 OVERVIEW = {
     "Find out whether an activation is better": {
-        "try": "Train it against GELU and see whether a gain lasts.",
-        "study": "Run many models as one experiment, and write a report.",
-        "verdict": "Get a verdict on the logs of your own trainer.",
+        "try": "Compare an activation with GELU in a small GPT.",
+        "study": "Train many models as one experiment, and write a report.",
+        "verdict": "Test for significant differences in your own training logs.",
         "init": "Write a starter activation, recipe and study.",
-        "activations": "List and check activations.",
+        "activations": "List, inspect and check activation functions.",
     },
     "Train one model": {
         "pretrain": "Pre-train a BERT or a GPT from a recipe.",
-        "finetune": "Fine-tune a model on GLUE, SQuAD or your own table.",
-        "recipe": "List, show and check recipes.",
-        "data": "Tokenise texts ahead of training, and manage the cache.",
+        "finetune": "Fine-tune a model on GLUE, SQuAD or your own dataset.",
+        "recipe": "List, show and check recipes (training configurations).",
+        "data": "Tokenise a corpus before training, and manage the cache.",
     },
     "Use a trained model": {
-        "eval": "Measure its perplexity and its scores on tasks.",
-        "analyze": "Look inside it: weight rank, dead units, coefficients.",
-        "generate": "Continue a text with a GPT.",
+        "eval": "Measure perplexity, zero-shot accuracy and transfer.",
+        "analyze": "Inspect weight rank, dead neurons and coefficients.",
+        "generate": "Generate text from a prompt with a GPT.",
     },
     "Work with results": {
-        "runs": "List, share and remove runs; test their final results.",
-        "compare": "See where a loss curve crosses GELU's final loss.",
-        "plot": "Draw activations, learned or not, and loss curves.",
+        "runs": "List, share and remove runs; test them for significance.",
+        "compare": "Measure how much sooner a run reaches GELU's final loss.",
+        "plot": "Plot fixed or learned activations, and loss curves.",
         "bench": "Measure time and memory on this machine.",
     },
 }

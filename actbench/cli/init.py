@@ -1,4 +1,4 @@
-"""`actbench init`: a recipe, a study and an activation to begin with."""
+"""`actbench init`: write a starter recipe, study and activation."""
 
 from pathlib import Path
 from typing import Annotated
@@ -11,32 +11,32 @@ from actbench.errors import BadInput, Problem
 
 FILES = {
     "mine.py": '''\
-"""An activation of my own. Does it do what actbench relies on? actbench activations check mine.py:SoftCube"""
+"""A custom activation. To check it: actbench activations check mine.py:SoftCube"""
 
 import torch
 from actbench.activations import Activation
 
 
 class SoftCube(Activation):
-    def __init__(self, start: float = 0.1):  # arguments are options of a recipe: {name: mine.py:SoftCube, start: 0.2}
+    def __init__(self, start: float = 0.1):  # a recipe can set arguments: {name: mine.py:SoftCube, start: 0.2}
         super().__init__()
         self.a = torch.nn.Parameter(torch.tensor(start))  # learnable
 
-    def compute(self, x):  # (..., F) -> (..., F), in fp32 whatever the model computes in
+    def compute(self, x):  # (..., F) -> (..., F), in fp32 even if the model uses lower precision
         return x + self.a * x**3 / (1 + x.abs() ** 3)
 ''',
     "recipe.yaml": """\
-# A small decoder that two CPU cores train in a minute: actbench pretrain --recipe recipe.yaml
+# A small GPT that trains in a minute on two CPU cores: actbench pretrain --recipe recipe.yaml
 # All keys and their values: actbench recipe show recipe.yaml
 extends: nano/gpt              # all other keys come from this recipe; see actbench recipe list
-name: my-gpt                   # the run's name begins with it
+name: my-gpt                   # the prefix of the run's name
 
 model:
   activation:
     name: mine.py:SoftCube     # or a built-in one: actbench activations list
 
 corpus:
-  source: builtin              # text that is installed already. Your own: {source: files, files: [texts/*.txt]}
+  source: builtin              # the built-in corpus. For your own: {source: files, files: [texts/*.txt]}
 
 budget:
   steps: 500                   # or tokens, or minutes
@@ -49,12 +49,12 @@ optimizer:
 # How long that takes on this machine: actbench study plan study.yaml --jobs 2
 name: my-study
 title: SoftCube against GELU
-baseline: gelu                 # all others are compared with it
+baseline: gelu                 # all other activations are compared with this one
 
 experiments:
   - recipe: recipe.yaml
     axes:                      # every combination is a run
-      seed: [0, 1, 2, 3, 4, 5] # six pairs are the fewest that can show a difference
+      seed: [0, 1, 2, 3, 4, 5] # a verdict needs at least six seeds
       model.activation.name: [gelu, mine.py:SoftCube]
 """,
 }
@@ -64,7 +64,7 @@ def init(
     folder: Annotated[Path, typer.Argument(help="Folder to write the files to; created if missing.")] = Path(),
     as_json: JsonOption = False,
 ) -> None:
-    """Write a recipe, a study and an activation of your own to begin with: commented, and ready to run.
+    """Write a starter recipe, study and custom activation, commented and ready to run.
 
     Example: actbench init experiments
     """
@@ -80,4 +80,4 @@ def init(
         print_json({"files": list(map(str, files))})
         return
     print("\n".join(map(str, files)))
-    print("\nThe first line of each says what to run" + ("." if folder == Path() else f", in {folder}/."))
+    print("\nThe first line of each file gives the command to run" + ("." if folder == Path() else f", in {folder}/."))

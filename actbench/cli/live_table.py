@@ -20,7 +20,7 @@ class LiveTable(ExitStack):
     progress: TrialProgress | None = None
 
     def update(self, progress: TrialProgress) -> None:
-        """Takes the trial's newest state."""
+        """Updates the display with the trial's latest progress."""
         is_first = self.progress is None
         self.progress = progress
         self.tables = "\n".join(table.to_text(terminal_width(sys.stderr)) for table in progress.tables)

@@ -79,9 +79,9 @@ OTHER_TOOLS = {
     "warmup_ratio": ("--set schedule.warmup_fraction={}", "--set warmup_fraction={}"),
     "activation": ("--set model.activation.name={}", ""),
 }
-# A command that has one of these options also takes it by the other name.
+# A command that has one of these options also accepts its synonym.
 SYNONYMS = {"--against": "--baseline", "--baseline": "--against", "--out": "--output", "--output": "--out"}
-# These take 1e3 for 1000.
+# These options accept scientific notation, such as 1e3 for 1000.
 COUNTS = (
     *("--steps", "--epochs", "--rounds", "--seed", "--limit", "--max-tokens"),
     *("--train-size", "--batch-size", "--sequences", "--vocabulary", "--width"),
@@ -92,7 +92,7 @@ class Command(TyperCommand):
     """A command that takes synonyms, expands ~ and 1e3, and suggests equivalents for other tools' options."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Reads the arguments. Raises BadInput for an option that has another name here, or is a key of --set."""
+        """Parses the arguments. Raises BadInput, with the equivalent, for another tool's option or a key of --set."""
         options = {name for parameter in self.params for name in (*parameter.opts, *parameter.secondary_opts)}
         words = [_expanded(word, previous) for previous, word in pairwise(["", *args])]
         words = [_with_own_name(word, options) for word in words]
@@ -114,7 +114,7 @@ def _with_own_name(word: str, options: Collection[str]) -> str:
 
 
 def _refuse_other_tools_options(words: list[str], options: Collection[str], command: list[str]) -> None:
-    """Raises BadInput for an unknown option that has an equivalent here, and names that."""
+    """Raises BadInput for an unknown option that has an equivalent here, and suggests the equivalent."""
     for word, following in pairwise([*words, ""]):
         option, _, value = word.partition("=")
         if not option.startswith("--") or option in {*options, "--", "--help"}:
@@ -192,7 +192,7 @@ def main() -> None:
     keep_freed_memory()
     keep_threads_within_quota()
     let_threads_sleep()
-    atexit.register(gc.freeze)  # or Python's last garbage collections spend a second on the objects of torch's modules
+    atexit.register(gc.freeze)  # saves a second of garbage collection over torch's objects at exit
     group = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     try:
         with plain_output():
@@ -207,7 +207,7 @@ def main() -> None:
         sys.stderr.close()
         sys.exit(0)
     except (RuntimeError, MemoryError) as error:
-        if "home directory" in str(error):  # pathlib's words
+        if "home directory" in str(error):  # pathlib's error message
             say("error: you have no home folder (set HOME, or ACTBENCH_CACHE to the folder for prepared data)")
             sys.exit(2)
         if not is_out_of_memory(error):

@@ -1,4 +1,4 @@
-"""Options that several commands have, and the runs that they name."""
+"""Options that several commands share, and the lookup of the runs that they name."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ PUBLISHED = "hf:"  # as PREFIX in training/hf/import_model.py, which would impor
 
 
 def shared_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Gives a command, whose first parameter is a dataclass, an option for each field of it.
+    """Decorates a command whose first parameter is a dataclass, turning each field into a command-line option.
 
-    They come after its own options and before its keyword-only ones, so adding an option does not shift the others.
+    The fields come after the command's own options and before its keyword-only ones, so adding an option does not shift
+    the others.
     """
     options, *parameters = inspect.signature(command, eval_str=True).parameters.values()
     types = get_type_hints(options.annotation, include_extras=True)  # also of fields inherited from another module
@@ -51,7 +52,7 @@ def shared_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def positive(parameter: typer.CallbackParam, number: float | None) -> float | None:
-    """Refuses an option's value unless it is a positive number or was left out."""
+    """Returns the option's value. Raises BadInput unless it is a finite positive number or None."""
     if number is not None and not 0 < number < float("inf"):
         raise BadInput(Problem(f"{number:g} is not a positive number", f"--{parameter.name}", hint="as in 0.01"))
     return number
@@ -67,15 +68,17 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
 
 BaselineOption = Annotated[
     str | None,
-    typer.Option(help="The activation to compare the others with. Default: gelu, swiglu, or else the first trained."),
+    typer.Option(help="The baseline activation. Default: gelu, or else swiglu, or else the first one trained."),
 ]
 MarginOption = Annotated[
     float | None,
     typer.Option(
-        help="The smallest difference of losses that matters, in nats.", show_default="0.005", callback=positive
+        help="Equivalence margin: the smallest loss difference that matters, in nats.",
+        show_default="0.005",
+        callback=positive,
     ),
 ]
-# No shell has expanded a ~ if $ACTBENCH_RUNS comes from a .env file.
+# The callback expands ~, which no shell has done if $ACTBENCH_RUNS comes from a .env file.
 RunsOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=user_path)
 ]
@@ -97,7 +100,7 @@ RecipeOption = Annotated[
     Path, typer.Option("--recipe", "-r", help="A recipe file, or one that comes with actbench, as in nano/gpt.")
 ]
 SetOption = Annotated[
-    list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Change a recipe key, as in optimizer.lr=1e-3.")
+    list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Override a recipe key, as in optimizer.lr=1e-3.")
 ]
 CorpusOption = Annotated[
     list[str] | None,
@@ -127,9 +130,10 @@ def launcher_options(texts: list[str] | None, jobs: int | None) -> dict[str, str
 
 
 def find_runs_of_kind(references: list[str], folder: Path, check: Callable[[Run], object]) -> list[Run]:
-    """The runs that the references name, once each has passed a check of evaluation/kinds.py.
+    """Returns the runs that the references name, after applying `check` (from evaluation/kinds.py) to each.
 
-    A glob that matches a run also matches those made from it, such as its evaluations. These are left out if they fail.
+    A glob that matches a run also matches runs derived from it, such as its evaluations. Derived runs that fail the
+    check are skipped. Any other failure raises BadInput.
     """
     runs = find_runs(references, folder)
     ids = {run.id for run in runs}
@@ -143,14 +147,14 @@ def find_runs_of_kind(references: list[str], folder: Path, check: Callable[[Run]
         else:
             passed.append(run)
     if len(passed) < len(runs):
-        log.info(f"left out: {plural(len(runs) - len(passed), 'run')} made from the others, such as an evaluation")
+        log.info(f"left out: {plural(len(runs) - len(passed), 'run')} derived from the others, such as an evaluation")
     return passed
 
 
 def runs_or_imports(references: list[str], folder: Path, check: Callable[[Run], object]) -> list[Run]:
     """The runs that the references name. A published model becomes a run, as with `runs import-hf`."""
     of_runs = [reference for reference in references if not reference.startswith(PUBLISHED)]
-    runs = find_runs_of_kind(of_runs, folder, check)  # first, so that no download is in vain
+    runs = find_runs_of_kind(of_runs, folder, check)  # first, to fail before any download
     if len(of_runs) == len(references):
         return runs
 
@@ -161,16 +165,16 @@ def runs_or_imports(references: list[str], folder: Path, check: Callable[[Run], 
     return find_runs_of_kind([imported.get(reference, reference) for reference in references], folder, check)
 
 
-def check_text_is_named(references: list[str], corpus: list[str] | None) -> None:
-    """Raises BadInput, before any download, if a published model is to be measured on its own held-out text."""
+def check_corpus_is_given(references: list[str], corpus: list[str] | None) -> None:
+    """Raises BadInput, before any download, if a published model is to be measured without --corpus."""
     for reference in references:
         if reference.startswith(PUBLISHED) and not corpus:
-            message = "the text that it was trained on is not known"
-            raise BadInput(Problem(message, reference, hint="name a text with --corpus"))
+            message = "its training corpus is unknown, so it has no held-out data"
+            raise BadInput(Problem(message, reference, hint="give a corpus with --corpus"))
 
 
 def check_start(reference: str, folder: Path, check: Callable[[Run], object]) -> None:
-    """Checks the run that `--from` names. A published model, and a name that is not found, are dealt with later."""
+    """Applies `check` to the run that `--from` names. Published models and unknown names are handled later."""
     from actbench.store import find_run
 
     try:
@@ -211,8 +215,8 @@ def runs_to_compare(references: list[str] | None, folder: Path, where: str | Non
     return compared
 
 
-def with_tuned_rates(runs: list[Run]) -> TunedRuns:
-    """The runs to compare, given the tuning runs that lie beside them."""
+def with_tuned_lr(runs: list[Run]) -> TunedRuns:
+    """Returns the runs at each activation's best learning rate, according to the tuning runs in the same folders."""
     from actbench.analysis.grids import GRID_SEED
     from actbench.analysis.tuning import at_tuned_rates
     from actbench.store import Run
@@ -252,7 +256,7 @@ def parse_seeds(text: str) -> list[int]:
 
 @dataclass(frozen=True)
 class Models:
-    """The options that select models and their slots."""
+    """The options that select models and their activation sites."""
 
     run: OptionalRunsArgument = None
     where: WhereOption = None
@@ -269,12 +273,12 @@ class Models:
     ] = None
     slot: Annotated[
         list[str] | None,
-        typer.Option(metavar="SLOT", help="Only this one, as in layers.0 (the first layer) or pooler."),
+        typer.Option(metavar="SLOT", help="Only this activation site, as in layers.0 (the first layer) or pooler."),
     ] = None
     runs: LookInOption = RUNS
 
     def __post_init__(self) -> None:
-        """Refuses a wrong kind of run before a command has imported torch."""
+        """Rejects the wrong kind of run early, before the slow import of torch."""
         from actbench.evaluation.kinds import check_trained
 
         with muted():
@@ -295,13 +299,15 @@ class Models:
         return runs[0]
 
     def _runs(self) -> list[Run]:
-        """The runs; none where coefficients are given."""
+        """The selected runs. Empty if --coefficients is given."""
         from actbench.evaluation.kinds import check_trained
 
         if sum(map(bool, (self.run, self.where, self.coefficients))) != 1:
             raise BadInput("give runs, --where or --coefficients: one of the three")
         if self.pretrained is not None and not self.coefficients:
-            raise BadInput(Problem("needs --coefficients: a run records its own initial ones", where="--pretrained"))
+            raise BadInput(
+                Problem("needs --coefficients: a run records its own initial coefficients", where="--pretrained")
+            )
         if self.where is None:
             return find_runs_of_kind(self.run or [], self.runs, check_trained)
         runs = [run for run in matching_runs(self.runs, self.where) if run.is_training]

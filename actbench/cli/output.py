@@ -54,7 +54,7 @@ def print_json(data: Any) -> None:
 
 
 def beside(path: Path, name: str) -> Path:
-    """FILE-name: where a second figure or table goes."""
+    """Returns the path FILE-name next to FILE, for an additional figure or table."""
     return path.with_name(f"{path.stem}-{name}{path.suffix}")
 
 
@@ -99,7 +99,7 @@ def print_facts(facts: Mapping[str, Any], title: str = "", *, as_json: bool = Fa
     room = max(terminal_width() - width - len(GAP), 1)
     for name, value in facts.items():
         text = readable(name, value)
-        # A path or a run's name stays in one piece, so that it can be copied.
+        # Never break a path or a run's name across lines, so that it can be copied.
         can_wrap = "\n" not in text and all(len(word) <= room for word in text.split())
         lines = wrapped(text, room) if can_wrap else [text]
         for label, line in zip_longest([name.replace("_", " ")], lines, fillvalue=""):
@@ -107,7 +107,7 @@ def print_facts(facts: Mapping[str, Any], title: str = "", *, as_json: bool = Fa
 
 
 def print_rows(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-    """Prints a table of texts."""
+    """Prints a table of strings."""
     print("\n".join(aligned(columns, rows, terminal_width())))
 
 

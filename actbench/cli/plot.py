@@ -20,7 +20,7 @@ from actbench.cli.options import (
     find_runs_of_kind,
     runs_to_compare,
     shared_options,
-    with_tuned_rates,
+    with_tuned_lr,
 )
 from actbench.cli.output import print_json, terminal_width
 from actbench.errors import BadInput, Problem, did_you_mean, nearest
@@ -31,7 +31,7 @@ from actbench.report.tables.layout import wrapped
 if TYPE_CHECKING:
     from actbench.store import Run
 
-app = typer.Typer(no_args_is_help=True, help="Draw activations and finished runs.")
+app = typer.Typer(no_args_is_help=True, help="Plot activations and finished runs.")
 
 Form = Literal["curves", "training", "distances", "drift"]
 By = Literal["layer", "model", "step"]
@@ -46,7 +46,7 @@ PANELS: dict[str, tuple[str, ...]] = {
 
 @dataclass(frozen=True)
 class ModelsOrFunctions(Models):
-    """As `Models`, but the arguments may also name activations, which are drawn without a run."""
+    """Like `Models`, but the arguments may also name activations, which are plotted without a run."""
 
     run: Annotated[
         list[str] | None,
@@ -58,7 +58,7 @@ class ModelsOrFunctions(Models):
             super().__post_init__()
 
     def functions(self) -> list[str]:
-        """The arguments if they name activations, and none if they name runs. Raises BadInput for a mixture."""
+        """Returns the arguments if they name activations, or [] if they name runs. Raises BadInput for a mixture."""
         from actbench.store import find_run
 
         words = self.run or []
@@ -90,13 +90,13 @@ def _is_known(name: str) -> bool:
 
 
 def _check_function(word: str, as_run: Problem) -> None:
-    """Raises BadInput unless the word, which is no run, may name an activation. `as_run` says why it is no run."""
+    """Raises BadInput unless `word` could name an activation. `as_run` is the error from looking it up as a run."""
     from actbench.activations import available
     from actbench.activations.spelling import is_formula
 
     if word.startswith(PUBLISHED):
         raise BadInput(as_run)
-    # What is wrong with one of these is said when it is drawn.
+    # Errors in such an argument are reported later, when it is plotted.
     looks_like_function = word.endswith((".py", ")")) or ":" in word or is_formula(word)
     if looks_like_function or _is_known(word):
         return
@@ -111,7 +111,8 @@ def activations(
     form: Annotated[
         Form,
         typer.Option(
-            help="The curves, their change over training, their pairwise distances, or drift from initialisation."
+            help="What to plot: the curves, their change over training, their pairwise distances, "
+            "or their drift from initialisation."
         ),
     ] = "curves",
     by: Annotated[
@@ -122,11 +123,12 @@ def activations(
     ] = Path("activations.svg"),
     as_json: JsonOption = False,
 ) -> None:
-    """Activations with their derivatives, or what runs have learned.
+    """Plot the activations that runs have learned, or any activations with their derivatives.
 
-    Runs get one panel per layer: learned curve, initial curve dotted, inputs beneath. Fine-tuned runs get one line per
-    task, with the pre-trained curve dotted. Distances are root mean square differences on [-3, 3]; by layer, they are
-    between models. If a model in --coefficients has an odd number of entries, the last is the pooler's.
+    Runs get one panel per layer, with the learned curve, the initial curve dotted, and the input distribution beneath.
+    Fine-tuned runs get one line per task, with the pre-trained curve dotted. Distances are root mean square differences
+    on [-3, 3]; with --by layer, they are between models. If a model in --coefficients has an odd number of entries, the
+    last is the pooler's.
 
     Example: actbench plot activations bert-nano-local-raf-s0 -o raf.svg
 
@@ -191,7 +193,7 @@ def curves(
         typer.Option("--x", help="The x axis. By default, one panel has tokens and another has time."),
     ] = None,
 ) -> None:
-    """Training and validation loss against tokens, time or FLOPs. Seeds are averaged.
+    """Plot training and validation loss against tokens, time or FLOPs. Seeds are averaged.
 
     Example: actbench plot curves bert-nano-local-gelu-s0 bert-nano-local-raf-s0 --x time -o curves.pdf
     """
@@ -202,7 +204,7 @@ def curves(
     if bool(run) == (where is not None):
         raise BadInput(WHICH)
     named = find_runs_of_kind(run, runs, check_pretraining) if run else _pretraining_runs(None, runs, where)
-    tuned = with_tuned_rates(named)
+    tuned = with_tuned_lr(named)
     if run and len(tuned.runs) < len(named):  # the user has named the others too
         tuned = tuned._replace(runs=named, keys=[])
     against: list[Resource] = ["tokens", "seconds"] if x is None else ["seconds" if x == "time" else x]
@@ -219,9 +221,9 @@ def scaling(
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Each activation's difference in loss against the number of parameters, and its slope per doubling.
+    """Plot each activation's loss difference against the number of parameters, and give its slope per doubling.
 
-    The runs must have one set-up at several sizes. The budget, the batch and the learning rate may follow the size.
+    The runs must share one set-up at several model sizes. Budget, batch and learning rate may vary with the size.
 
     Example: actbench plot scaling --where 'seed>=0' --baseline swiglu -o scaling.pdf
     """
@@ -232,13 +234,15 @@ def scaling(
 
     if run and where is not None:
         raise BadInput(WHICH)
-    compared, keys, tuning_runs = with_tuned_rates(_pretraining_runs(run, runs, where))
-    family = compare_runs(compared, baseline or default_baseline(compared), keys, tuning_runs=tuning_runs)
-    if baseline and family.all and not any(comparison.is_baseline for comparison in family.all):
-        raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline"))
-    trends = size_trends(family.all)
+    compared, keys, tuning_runs = with_tuned_lr(_pretraining_runs(run, runs, where))
+    comparison_set = compare_runs(compared, baseline or default_baseline(compared), keys, tuning_runs=tuning_runs)
+    if baseline and comparison_set.all and not any(comparison.is_baseline for comparison in comparison_set.all):
+        raise BadInput(
+            Problem(comparison_set.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline")
+        )
+    trends = size_trends(comparison_set.all)
     if not trends:
-        message = "these runs compare no two activations in one set-up at several sizes"
+        message = "these runs do not compare two activations in one set-up at several model sizes"
         raise BadInput(
             Problem(message, hint="train them with actbench try --sizes 3, or give a study an axis of sizes")
         )

@@ -28,11 +28,11 @@ def pretrain(
 
     Example: actbench pretrain --recipe nano/bert-local --set model.activation.name=raf
 
-    Its twin with GELU: actbench pretrain --recipe nano/bert-local
+    The GELU baseline for that run: actbench pretrain --recipe nano/bert-local
 
-    A decoder: actbench pretrain --recipe nano/gpt
+    A GPT: actbench pretrain --recipe nano/gpt
 
-    And its twin: actbench pretrain --recipe nano/gpt --set model.activation.name=poly_norm
+    The same GPT with PolyNorm: actbench pretrain --recipe nano/gpt --set model.activation.name=poly_norm
     """
     from actbench.evaluation.kinds import check_pretrained
 

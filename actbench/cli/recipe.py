@@ -22,22 +22,22 @@ TO_START_FROM = {
     "recipes": {
         "nano/bert-pairs": "A BERT that learns to compare two texts: minutes on a CPU",
         "nano/bert-local": "A BERT of 0.8 M parameters: minutes on a CPU",
-        "nano/gpt": "A LLaMA-style decoder of 0.5 M parameters: a minute on a CPU",
-        "femto/gpt-lasting": "The decoder that gives the verdict of try: two minutes on a CPU",
+        "nano/gpt": "A LLaMA-style GPT of 0.5 M parameters: a minute on a CPU",
+        "femto/gpt-lasting": "The GPT of try's long runs: two minutes on a CPU",
         "polycom/moe-nano": "A small mixture of experts, for a CPU",
-        "ladder/13m": "A decoder of 13 M parameters, for a modest GPU",
+        "ladder/13m": "A GPT of 13 M parameters, for a modest GPU",
         "small/bert": "A BERT for some hours on a GPU",
-        "small/gpt": "A decoder of GPT-2 small's size, for some hours on a GPU",
+        "small/gpt": "A GPT the size of GPT-2 small, for some hours on a GPU",
         "raft/paper/pretrain-bert-raf": "RAFT's BERT with RAF, at the paper's size",
         "polycom/dense-paper": "PolyCom's dense model, at the paper's size",
         "polycom/moe-paper": "PolyCom's mixture of experts, at the paper's size",
     },
     "studies": {
-        "raft-glue": "RAFT's table of GLUE with 100 examples, for a laptop",
+        "raft-glue": "RAFT's GLUE table with 100 training examples, for a laptop",
         "raft-paper": "The same at the paper's size, for a cluster",
         "polycom-zero-shot": "PolyCom's table of zero-shot tasks, for a laptop",
         "polycom-paper": "PolyCom's own runs, for a cluster: one seed, so no verdict",
-        "rebased": "ReBased's test of associative recall, for a laptop",
+        "rebased": "ReBased's associative recall experiment, for a laptop",
         "rebased-paper": "The same at the paper's size, for a GPU",
         "findings": "RAFT's and PolyCom's claims on the loss: make reproduce",
         "league-long": "31 built-in functions against GELU, with tuned learning rates",
@@ -48,7 +48,9 @@ TO_START_FROM = {
 
 @app.command("list")
 def list_(
-    show_all: Annotated[bool, typer.Option("--all", help="List all that come with actbench.")] = False,
+    show_all: Annotated[
+        bool, typer.Option("--all", help="List all recipes and studies that come with actbench.")
+    ] = False,
     as_json: JsonOption = False,
 ) -> None:
     """List recipes and studies to start from, by the name that --recipe and actbench study take.
@@ -63,7 +65,7 @@ def list_(
         print_rows([kind, command], files[kind].items())
         print()
     if not show_all:
-        print("--all lists the others too. study run --add puts your function into a study.")
+        print("--all lists the others too. study run --add adds your activation to a study.")
 
 
 def _all_summaries() -> dict[str, dict[str, str]]:

@@ -39,7 +39,7 @@ def list_(
     descending: Annotated[bool, typer.Option("--descending", help="Sort in descending order.")] = False,
     limit: Annotated[int | None, typer.Option(min=1, help="Maximum runs to list.")] = None,
     columns: Annotated[
-        str | None, typer.Option(help="Comma-separated: columns, keys of the recipe or results.")
+        str | None, typer.Option(help="Columns to show, comma-separated; any key of the recipe or results works too.")
     ] = None,
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
@@ -53,7 +53,7 @@ def list_(
     from actbench.store.index import COLUMNS
     from actbench.store.query import check_keys, matching, ordered, suggestion
 
-    gc.disable()  # thousands of runs are many objects, and all are needed until the end
+    gc.disable()  # thousands of runs create many objects, and none becomes garbage before the end
     table = readable_runs(runs)
     default_columns = ",".join(COLUMNS) if as_json else SHOWN
     keys = [key.strip() for key in (columns or default_columns).split(",")]
@@ -86,7 +86,7 @@ def show(
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Show one run: its state, results, and what it was made with.
+    """Show a run's status, results, model, hardware and software versions.
 
     Example: actbench runs show bert-nano-local-raf-s0
     """
@@ -124,13 +124,15 @@ def show(
 def remove(
     run: OptionalRunsArgument = None,
     where: WhereOption = None,
-    children: Annotated[bool, typer.Option("--with-children", help="Also remove the runs made from these.")] = False,
+    children: Annotated[
+        bool, typer.Option("--with-children", help="Also remove derived runs, such as fine-tunings and evaluations.")
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list what would be removed.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Remove without asking.")] = False,
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Delete runs permanently. Asks first; keeps active runs and those that others were made from.
+    """Delete runs permanently. Asks first, and refuses active runs and runs that others were derived from.
 
     Example: actbench runs rm --where 'status=failed' --dry-run
     """
@@ -159,7 +161,10 @@ def remove(
 
 
 def _shown_as(key: str, task: str | None) -> str:
-    """Only a task has scores, which are shown in percent. Another run's headline is a perplexity or a measurement."""
+    """Returns the key that selects a value's format. Only a task's scores are shown in percent.
+
+    The headline of any other run is a perplexity or a measurement.
+    """
     return "result" if task is None and key.partition(".")[0] in ("score", "headline") else key
 
 
@@ -180,18 +185,18 @@ def export(
         Path | None, typer.Option("--to-hf", metavar="FOLDER", help="Write one run's model for transformers instead.")
     ] = None,
     where: WhereOption = None,
-    parents: Annotated[bool, typer.Option("--with-parents", help="Add the runs that these were made from.")] = False,
+    parents: Annotated[bool, typer.Option("--with-parents", help="Add the runs that these were derived from.")] = False,
     no_weights: Annotated[bool, typer.Option("--no-weights", help="Leave the model's weights out.")] = False,
     with_checkpoints: Annotated[
         bool, typer.Option("--with-checkpoints", help="Add the training state, for resuming.")
     ] = False,
     keep_paths: Annotated[
-        bool, typer.Option("--keep-paths", help="Keep your folders in the archive's records, as for a backup.")
+        bool, typer.Option("--keep-paths", help="Keep your local paths in the archive's records, as for a backup.")
     ] = False,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Write finished runs into one archive, with all that a reader needs to check them.
+    """Write finished runs into one archive, with everything needed to verify them.
 
     Exports the named runs and those that match --where. With --to-hf, a pre-trained model or a fine-tuned classifier
     becomes a folder that transformers loads: configuration, weights, tokenizer and a model card.
@@ -202,7 +207,9 @@ def export(
     from actbench.store import archive
 
     if (output is None) == (to_hf is None):
-        raise BadInput(Problem("where to?", hint="give -o FILE.tar for an archive, or --to-hf FOLDER"))
+        raise BadInput(
+            Problem("needs exactly one destination", hint="give -o FILE.tar for an archive, or --to-hf FOLDER")
+        )
     if not run and where is None:
         raise BadInput(Problem("which runs?", hint="give names, or --where with an expression"))
     chosen = find_runs(run or [], runs)
@@ -256,7 +263,7 @@ def import_(
 ) -> None:
     """Import an archive's runs, all or none, after verifying every file's hash.
 
-    A checkpoint that Lightning's Trainer saved of a PretrainingModule becomes a finished run.
+    A Lightning checkpoint of a PretrainingModule becomes a finished run.
 
     Example: actbench runs import pair.tar
     """

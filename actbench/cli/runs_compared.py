@@ -15,7 +15,7 @@ from actbench.cli.options import (
     RunsOption,
     WhereOption,
     runs_to_compare,
-    with_tuned_rates,
+    with_tuned_lr,
 )
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, nearest
@@ -30,14 +30,14 @@ MAX_STEPS = 10  # maximum number of validation losses printed when comparing two
 
 def compare(
     a: RunArgument,
-    b: Annotated[str, typer.Argument(help="Run B.")],
+    b: Annotated[str, typer.Argument(help="The second run.")],
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Show two runs side by side: their recipes, data, machines and results, and whether they are a pair.
 
-    Two runs cannot show that a difference is real. Over several seeds, actbench runs test tests the final results, and
-    actbench compare says where a loss curve crosses the baseline's final loss.
+    Two runs cannot show that a difference is significant. With several seeds, use actbench runs test for the final
+    results, and actbench compare for where a loss curve reaches the baseline's final loss.
 
     Example: actbench runs compare bert-nano-local-gelu-s0 bert-nano-local-raf-s0
     """
@@ -82,7 +82,7 @@ def test(
     where: WhereOption = None,
     baseline: BaselineOption = None,
     difference: Annotated[
-        float | None, typer.Option(help="Difference to detect: nats of loss, or score points.")
+        float | None, typer.Option(help="Effect size for the power analysis, in nats of loss or score points.")
     ] = None,
     grid: Annotated[
         str, typer.Option(metavar="KEYS", help="Fine-tuning settings chosen on the selection set, as in lr.")
@@ -92,7 +92,7 @@ def test(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Test whether final losses and scores differ from a baseline's, paired by seed, and say how many seeds it takes.
+    """Test whether final losses and scores differ from a baseline's, paired by seed, and estimate the seeds needed.
 
     For whole loss curves and their crossing, see actbench compare. For two single runs, see actbench runs compare.
 
@@ -121,34 +121,39 @@ def test(
     from actbench.report.tables.differences import result_tables
     from actbench.report.tables.verdicts import verdict_rows
 
-    chosen, tuned_keys, tuning_runs = with_tuned_rates(runs_to_compare(run, runs, where))
-    family = compare_runs(
+    chosen, tuned_keys, tuning_runs = with_tuned_lr(runs_to_compare(run, runs, where))
+    comparison_set = compare_runs(
         chosen,
         baseline or default_baseline(chosen),
         settings + tuned_keys,
         margin=margin or MARGIN,
         tuning_runs=tuning_runs,
     )
-    if not family.all:
+    if not comparison_set.all:
         message = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
         if any(run.manifest is not None for run in chosen):
             message = "imported models and analyses have no result to compare"
         elif chosen:
             message = f"none of {len(chosen)} runs is finished"
         raise BadInput(message)
-    if baseline is not None and not any(comparison.is_baseline for comparison in family.all):
-        raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline"))
-    if difference is not None and family.on_tasks and (family.pretraining or family.evaluation):
+    if baseline is not None and not any(comparison.is_baseline for comparison in comparison_set.all):
+        raise BadInput(
+            Problem(comparison_set.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline")
+        )
+    if difference is not None and comparison_set.on_tasks and (comparison_set.pretraining or comparison_set.evaluation):
         message = "is ambiguous: the runs have both losses (nats) and task scores (points)"
         raise BadInput(Problem(message, "--difference", hint="--where kind=pretrain, or finetune or evaluate"))
-    tables, sentences = [*result_tables(family, difference, power), verdict_rows(family)], findings(family)
+    tables, sentences = (
+        [*result_tables(comparison_set, difference, power), verdict_rows(comparison_set)],
+        findings(comparison_set),
+    )
     tables = [table for table in tables if table.rows]
     if as_json:
         as_data = [table.to_json() for table in tables]
-        print_json({"baseline": str(family.baseline), "tables": as_data, "verdicts": sentences})
+        print_json({"baseline": str(comparison_set.baseline), "tables": as_data, "verdicts": sentences})
         return
     print("\n".join(table.to_text(terminal_width()) for table in tables))
     for model, lines in sentences.items():
         print("\n".join([model, *bullets(lines, terminal_width())]))
-    for note in length_notes(family.all):
+    for note in length_notes(comparison_set.all):
         print("\n".join(["", *wrapped(note, terminal_width())]))

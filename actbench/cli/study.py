@@ -38,13 +38,13 @@ if TYPE_CHECKING:
     from actbench.study.location import Location
     from actbench.study.status import Progress
 
-app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
+app = typer.Typer(no_args_is_help=True, help="Plan, train and report many runs as one experiment.")
 
 COLUMNS = ("run", "state", "done", "loss", "tokens/s", "left")
 NUMERIC = [column not in ("run", "state") for column in COLUMNS]
 STYLES = {"finished": "green", "running": "cyan", "failed": "red", "interrupted": "yellow"}
 URGENCY = {"running": 0, "failed": 1, "interrupted": 2}  # such models are listed first, in case not all rows fit
-ENDED = ("finished", "failed", "waiting")  # once nothing else is pending, a waiting follow-up has a failed parent
+ENDED = ("finished", "failed", "waiting")  # if nothing else is pending, a waiting downstream job has a failed parent
 REFRESH_S = 2.0
 SUMMED: tuple[Literal["runs", "finished", "tokens", "disk_bytes"], ...] = ("runs", "finished", "tokens", "disk_bytes")
 
@@ -53,7 +53,8 @@ OnlyOption = Annotated[
     typer.Option(metavar="NAME", help="Only this activation, model or task, with its baseline. Can be repeated."),
 ]
 SeedsOption = Annotated[
-    int | None, typer.Option(min=1, help="Rehearse on each model's first seeds. The whole study reuses those runs.")
+    int | None,
+    typer.Option(min=1, help="Only each model's first N seeds, as a pilot. The full study reuses those runs."),
 ]
 
 
@@ -63,7 +64,7 @@ class StudyOptions:
 
     file: Annotated[
         Path,
-        typer.Argument(help="A study file; a study that comes with actbench, as in findings; or one among the runs."),
+        typer.Argument(help="A study file, a built-in study such as findings, or a study in the runs folder."),
     ]
     runs: RunsOption = RUNS
     as_json: JsonOption = False
@@ -72,7 +73,8 @@ class StudyOptions:
         typer.Option(
             "--set",
             metavar="KEY=VALUE",
-            help="Change a key in every recipe, or in a follow-up, as in glue.lr=1e-3 or zero-shot.limit=100.",
+            help="Override a key in every recipe, or in a downstream job (fine-tuning or evaluation), "
+            "as in glue.lr=1e-3 or zero-shot.limit=100.",
         ),
     ] = None
     data: Annotated[
@@ -80,14 +82,14 @@ class StudyOptions:
         typer.Option(
             "--data",
             metavar="NAME=DIR",
-            help="Path to a follow-up's data, as in glue=GLUE, zero-shot=eval or perplexity=texts.",
+            help="Path to a downstream job's data, as in glue=GLUE, zero-shot=eval or perplexity=texts.",
         ),
     ] = None
     add: Annotated[
         list[str] | None,
         typer.Option(
             metavar="ACTIVATION",
-            help="Also this activation, as in mine.py:x_gelu, with the baseline's seeds, grid and follow-ups. "
+            help="Add this activation, as in mine.py:x_gelu, with the baseline's seeds, grid and downstream jobs. "
             "Can be repeated.",
         ),
     ] = field(default=None, kw_only=True)
@@ -110,7 +112,7 @@ class StudyOptions:
         return locate(self.file, self.runs)
 
     def all_changes(self, *, may_repeat_set: bool = True) -> Changes:
-        """The given options, and those that the study last ran with."""
+        """Returns the given options, merged with the options that the study last ran with."""
         from actbench.study.reading.remembered import with_remembered
 
         file, last_folder = self.location.file, self.location.working_folder
@@ -146,7 +148,7 @@ def run(
     only: OnlyOption = None,
     seeds: SeedsOption = None,
 ) -> None:
-    """Train a study's runs and their follow-ups, write the report, and print the verdicts. Finished runs are skipped.
+    """Train a study's runs and downstream jobs, write the report, and print the verdicts. Finished runs are skipped.
 
     Example: actbench study run findings --jobs 2
     """
@@ -164,7 +166,7 @@ def run(
     if jobs == 0:
         options["jobs"] = str(default_jobs([job.recipe for job in loaded.jobs]))
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
-    with idle.keeping(), each_warning_once():  # a follow-up repeats some warnings of planning
+    with idle.keeping(), each_warning_once():  # downstream jobs repeat some warnings from planning
         if isinstance(opened, LocalLauncher):
             opened.prepare([job.recipe for job in loaded.jobs])
         graph = plan_graph(loaded, study.runs)
@@ -184,13 +186,13 @@ def run(
     else:
         _print_outcome(outcome)
     if outcome.failed:
-        diverged = all(Run(study.runs / name).diverged for name in outcome.failed)  # and would again
+        diverged = all(Run(study.runs / name).diverged for name in outcome.failed)  # a retry would diverge too
         again = "" if retry or diverged else "\n--retry tries failed runs again"
         raise RunFailed("\n".join(f"{name}: {reason}" for name, reason in outcome.failed.items()) + again)
 
 
 def _print_outcome(outcome: Outcome) -> None:
-    """The report's path comes just before the last table, so that both are on the last screen."""
+    """Prints the verdict tables. The report's path comes just before the last table, so both stay on the screen."""
     table = outcome.verdicts
     while table is not None and table.followed_by is not None:
         print(f"\n{replace(table, followed_by=None).to_text(terminal_width())}", flush=True)
@@ -204,7 +206,7 @@ def _print_outcome(outcome: Outcome) -> None:
 @app.command()
 @shared_options
 def report(study: StudyOptions) -> None:
-    """Write the report of the runs that the study has made. That needs neither its data nor its activations' code.
+    """Write the report on a study's existing runs. This needs neither the data nor the activations' code.
 
     Example: actbench study report findings
     """
@@ -232,7 +234,9 @@ def export(
     study: Annotated[Path, typer.Argument(help="A study that has run: its file or its name.")],
     output: Annotated[Path, typer.Option("--output", "-o", help="The archive to write, FILE.tar.")],
     no_weights: Annotated[bool, typer.Option("--no-weights", help="Leave the models' weights out.")] = False,
-    keep_paths: Annotated[bool, typer.Option("--keep-paths", help="Keep your folders in the runs' records.")] = False,
+    keep_paths: Annotated[
+        bool, typer.Option("--keep-paths", help="Keep your local paths in the runs' records.")
+    ] = False,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
@@ -264,12 +268,12 @@ def export(
 @shared_options
 def plan(
     study: StudyOptions,
-    jobs: Annotated[int, typer.Option(min=1, help="Runs in parallel.")] = 1,
+    jobs: Annotated[int, typer.Option(min=1, help="Number of parallel runs.")] = 1,
     *,
     only: OnlyOption = None,
     seeds: SeedsOption = None,
 ) -> None:
-    """Show how many runs, tokens, hours and bytes a study takes on this machine. Trains and downloads nothing.
+    """Estimate a study's runs, tokens, time and disk space on this machine. Trains and downloads nothing.
 
     Example: actbench study plan findings --jobs 2
     """
@@ -286,8 +290,8 @@ def plan(
         raise BadInput(
             Problem("needs the corpus, which is not downloaded yet", "--only" if only else "--seeds", hint=hint)
         )
-    at_hand = replace(loaded, jobs=[job for job in loaded.jobs if job not in on_hub])
-    graph = select(plan_graph(at_hand, study.runs, downloads_tasks=False), only or (), seeds)
+    available = replace(loaded, jobs=[job for job in loaded.jobs if job not in on_hub])
+    graph = select(plan_graph(available, study.runs, downloads_tasks=False), only or (), seeds)
     total = estimate(graph, jobs, on_hub)
     if study.as_json:
         print_json(total)

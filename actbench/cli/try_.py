@@ -24,56 +24,77 @@ from actbench.messages import log
 
 def try_(
     activations: Annotated[
-        list[str], typer.Argument(help="Names, as in relu2 or 'raf(degrees=[3, 2])', or your own as mine.py:MyAct.")
+        list[str],
+        typer.Argument(
+            help="Activations to evaluate, such as relu2, 'raf(degrees=[3, 2])', or your own as mine.py:MyAct."
+        ),
     ],
-    quick: Annotated[bool, typer.Option("--quick", help="Stop after the first look, which gives no verdict.")] = False,
+    quick: Annotated[bool, typer.Option("--quick", help="Stop after the short runs, which give no verdict.")] = False,
     ladder: Annotated[
-        bool, typer.Option("--ladder", help="Train ever larger models, as far as --minutes or --rungs allow.")
+        bool,
+        typer.Option(
+            "--ladder", help="Repeat the comparison in increasingly large models, up to --rungs or --minutes."
+        ),
     ] = False,
     recipe: Annotated[
         Path | None,
-        typer.Option("--recipe", "-r", help="Train this recipe alone, at both scales, without a first look."),
+        typer.Option(
+            "--recipe",
+            "-r",
+            help="Train this recipe, unscaled and scale-matched, instead of the default short and long runs.",
+        ),
     ] = None,
     against: Annotated[
         str, typer.Option(help="Activations to compare with, comma-separated; the first is the baseline.")
     ] = "gelu,swiglu",
     minutes: Annotated[
-        float | None, typer.Option(min=0, help="Train as many steps, or rungs of a ladder, as fit into this time.")
+        float | None,
+        typer.Option(min=0, help="Total time budget. Sets the number of steps or, with --ladder, of model sizes."),
     ] = None,
     steps: Annotated[int | None, typer.Option(min=1, help="Training steps per model, instead of --minutes.")] = None,
-    seeds: Annotated[int, typer.Option(min=2, help="Pairs of runs. With fewer than six nothing can be concluded.")] = 6,
+    seeds: Annotated[int, typer.Option(min=2, help="Seeds per activation. A verdict needs at least six.")] = 6,
     sizes: Annotated[int, typer.Option(min=1, max=4, help="Number of model sizes, doubling in width.")] = 1,
     thorough: Annotated[
         bool,
         typer.Option(
-            "--thorough", help="Repeat the long runs at tuned rates, longer, wider and with the other optimiser."
+            "--thorough",
+            help="Tune each activation's learning rate, and repeat the long runs with four times the tokens, "
+            "twice the width, and the other optimiser.",
         ),
     ] = False,
     rungs: Annotated[
-        int | None, typer.Option(min=1, help="How many of the ladder's five sizes. Default without --minutes: 2.")
+        int | None,
+        typer.Option(min=1, help="Number of model sizes for --ladder, up to 5. Default without --minutes: 2."),
     ] = None,
     block: Annotated[
-        bool, typer.Option("--block", help="Your class is a whole feed-forward block, with its own matrices.")
+        bool, typer.Option("--block", help="Your class is a whole feed-forward block, with its own linear layers.")
     ] = False,
     margin: MarginOption = None,
     optimizer: Annotated[
-        str | None, typer.Option(help="muon (default) or adamw: the same decoder, each at its own learning rate.")
+        str | None,
+        typer.Option(help="muon (default) or adamw. Both train the same GPT, each at its own learning rate."),
     ] = None,
     changes: SetOption = None,
     jobs: Annotated[
         int | None,
-        typer.Option(min=1, help="Runs in parallel. Default: as many as the cores or GPUs and their memory allow."),
+        typer.Option(
+            min=1, help="Number of parallel runs. Default: as many as the cores or GPUs and their memory allow."
+        ),
     ] = None,
     launcher: LauncherOption = "local",
     launcher_set: LauncherSetOption = None,
-    markdown: Annotated[bool, typer.Option("--markdown", help="Print a table for a pull request.")] = False,
+    markdown: Annotated[bool, typer.Option("--markdown", help="Print the results as Markdown.")] = False,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Train activations in pairs, briefly and then for long, and say which is better.
+    """Compare activations with a baseline in runs that are paired by seed, and say which is better.
 
-    By default, a tiny decoder gives a first look, and then a verdict from long runs. --quick stops after the first
-    look. --ladder repeats the long runs in larger models. --recipe trains a model of your choice instead.
+    By default, it trains a tiny GPT: short runs for an early result, then long runs for the verdict. If an activation
+    is better or worse, it is also trained scale-matched (input and output rescaled to match GELU), to separate the
+    effect of its shape from that of its scale.
+
+    --quick stops after the short runs. --ladder repeats the long runs in larger models. --recipe trains a model of your
+    choice instead.
 
     Example: actbench try mine.py:SoftCube
     """

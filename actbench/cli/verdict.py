@@ -14,31 +14,33 @@ def verdict(
     paths: Annotated[
         list[Path],
         typer.Argument(
-            help="A folder of logs for each variant, one with names like base_seed0.log, or a table of runs."
+            help="A folder of logs for each variant; or one folder with files named like base_seed0.log; "
+            "or a table of runs."
         ),
     ],
     baseline: Annotated[
         str | None,
-        typer.Option(help="The variant to compare with. Default: the first, or gelu in one table or folder."),
+        typer.Option(help="The baseline variant. Default: the first path, or gelu for a single table or folder."),
     ] = None,
     metric: Annotated[
-        str | None, typer.Option(help="As the logs name it. Default: the validation loss, or else its bits per byte.")
+        str | None, typer.Option(help="The metric's name in the logs. Default: validation loss, or else bits per byte.")
     ] = None,
     better: Annotated[
-        Literal["lower", "higher"] | None, typer.Option(help="Which values are better. Default: by the metric's name.")
+        Literal["lower", "higher"] | None,
+        typer.Option(help="Which values are better. Default: inferred from the metric's name."),
     ] = None,
     by: Annotated[
         str | None, typer.Option(metavar="COLUMNS", help="The table's columns that name a variant, comma-separated.")
     ] = None,
     margin: MarginOption = None,
     output: Annotated[
-        Path | None, typer.Option("-o", "--output", help="Draw the differences into an .svg, .png or .pdf file.")
+        Path | None, typer.Option("-o", "--output", help="Plot the differences in an .svg, .png or .pdf file.")
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Read the logs of your own trainer, and say which variant is better.
 
-    It reads text logs, the files of the Trainer, Lightning and TensorBoard, and tables such as W&B's export.
+    It reads text logs, the logs of Hugging Face's Trainer, Lightning and TensorBoard, and tables such as W&B exports.
 
     Example: actbench verdict logs/relu2 logs/mine
     """

@@ -26,13 +26,13 @@ def test_it_is_measured_as_the_run_that_an_import_makes(tmp_path, corpus_file):
 
 def test_zero_shot_needs_a_published_decoder(tmp_path):
     save(reference("bert"), tmp_path / "tiny")
-    assert "needs a decoder" in command("eval", "zero-shot", "hf:tiny", "--tasks", "piqa", check=2).stderr
+    assert "needs a GPT" in command("eval", "zero-shot", "hf:tiny", "--tasks", "piqa", check=2).stderr
 
 
 @pytest.mark.parametrize(
     ("words", "hint"),
     [
-        ("perplexity hf:tiny", "name a text with --corpus"),
+        ("perplexity hf:tiny", "give a corpus with --corpus"),
         ("transfer hf:tiny --task snli --data test.txt", "--from hf:tiny --keep-weights"),
         ("predictions hf:tiny --data GLUE", "--from hf:tiny --keep-weights"),
     ],

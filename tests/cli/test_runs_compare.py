@@ -39,7 +39,7 @@ def test_the_reason_why_runs_are_no_pair(tmp_path):
         run.info["recipe"]["model"]["ffn_in_std"] = "as_released"
     assert "initialised at different scales, as in RAFT's code" in side_by_side(*runs[1:])["why"]
     assert side_by_side(*runs[:2])["pair"]
-    assert any(sentence.startswith("bert-nano: the weights into the feed") for sentence in caveats(runs, "gelu"))
+    assert any(sentence.startswith("bert-nano: the feed-forward input weights") for sentence in caveats(runs, "gelu"))
 
 
 def test_a_budget_in_minutes_is_named_as_a_second_difference(tmp_path):
