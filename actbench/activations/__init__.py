@@ -1,6 +1,6 @@
 """Activation functions as plug-ins: `create("raf", degrees=(5, 4), init="gelu")` maps (..., F) to (..., F).
 
-Importing this package imports no torch; the plug-ins are loaded when one is first asked for. A new activation is one
+Importing this package does not import torch, and the plug-ins are loaded on first use. To add an activation, write one
 file with one decorated class:
 
     from actbench.activations import Activation, register

@@ -1,6 +1,6 @@
-"""What an activation's constructor receives besides a recipe's options: the width F, and the index of its layer.
+"""The arguments that actbench passes to an activation's constructor besides its options: width F and layer index.
 
-The options that are meant for actbench, and not for the constructor, are here too.
+This module also names the options that actbench reads itself and does not pass to the constructor.
 """
 
 import inspect
@@ -9,30 +9,30 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 WIDTH = "width"  # a constructor argument of this name is not an option: it receives F
-WIDTH_ALIASES = {  # arguments of these names receive F too, where they have no default
+WIDTH_ALIASES = {  # arguments with these names also receive F, unless they have a default
     "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
     "in_features", "intermediate_size", "n_channels", "normalized_shape", "num_channels", "num_features", "size",
 }  # fmt: skip
 LAYER_INDICES = {"block_id", "block_idx", "block_index", "layer_i", "layer_id", "layer_idx", "layer_index"}
-PER_LAYER = "per_layer"  # as the value of such an option: each layer receives its own index
+PER_LAYER = "per_layer"  # as the value of a layer-index option: each layer receives its own index
 BLOCK = "replaces_block"  # not "block", which a user's activation may have as an option
 BLOCK_HINT = f"if it is a whole feed-forward block, give --block to try, or set model.activation.{BLOCK}=true"
-ONLY_THE_GATE = "keep only the lines between its matrices, as def f(gate, up)"
-RESIZE = "resize_block"  # whether the defaults that size a block are replaced; without it, nn/width.py decides
-AS_RELEASED = "read_as_in_0_2"  # the option with which a stored run is loaded, if today's rules would change it
+ONLY_THE_GATE = "keep only the lines between its linear layers, as def f(gate, up)"
+RESIZE = "resize_block"  # whether to override a block's default sizes; if it is absent, nn/width.py decides
+AS_RELEASED = "read_as_in_0_2"  # set when loading a stored run that the current rules would build differently
 
 
 class BlockContext(NamedTuple):
-    """What a block may know of its model besides D. The defaults are for checks outside a model."""
+    """The model's settings, besides D, that a user's block can receive. The defaults are for checks without a model."""
 
     inner_width: int | None = None  # None: 4 D
     n_layers: int = 1
     bias: bool = False
-    seed: int = 0  # of the constructor's random numbers
+    seed: int = 0  # seeds the random numbers that the constructor draws
 
 
 def is_block(options: Mapping[str, Any]) -> bool:
-    """Whether the options put the module in the place of the whole feed-forward block."""
+    """Whether the options say that the module replaces the whole feed-forward block."""
     return options.get(BLOCK) is True
 
 
@@ -42,7 +42,7 @@ def is_wrapped_module(cls: type) -> bool:
 
 
 def for_constructor(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options without those that are meant for actbench."""
+    """Returns the options that are passed to the constructor, without those that actbench reads itself."""
     return {key: value for key, value in in_layer(options, 0).items() if key not in (BLOCK, RESIZE, AS_RELEASED)}
 
 
@@ -52,36 +52,39 @@ def with_width(cls: type, options: Mapping[str, Any], width: int | None) -> dict
     for parameter in parameters_of(cls):
         if arguments.get(parameter.name) is None and takes_width(cls, parameter):
             if width is None and parameter.default is parameter.empty:
-                raise ValueError(f"{parameter.name}: it needs to know the width")
+                raise ValueError(f"{parameter.name}: the activation needs to know the width")
             arguments[parameter.name] = width
     return arguments
 
 
 def takes_width(cls: type, parameter: inspect.Parameter) -> bool:
-    """Whether the argument receives F. Defaults are kept: `width=2` in published code may be a bump's width."""
+    """Whether this constructor argument receives the width F.
+
+    A default is usually kept, because `width=2` in published code may mean something else, such as the width of a bump.
+    """
     if parameter.name == WIDTH and not isinstance(parameter.default, float):
         return parameter.default in (None, parameter.empty) or not is_wrapped_module(cls)
     return parameter.name in WIDTH_ALIASES and parameter.default is parameter.empty
 
 
 def open_indices(cls: type, options: Mapping[str, Any]) -> list[inspect.Parameter]:
-    """The arguments that ask for the layer's index, and that the options do not give."""
+    """Returns the constructor's layer-index arguments that the options do not set."""
     return [parameter for parameter in parameters_of(cls) if parameter.name in LAYER_INDICES - options.keys()]
 
 
 def with_required_index(cls: type, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options, with PER_LAYER for an index that has no default."""
+    """Returns the options, with PER_LAYER added for each unset layer-index argument that has no default."""
     required = [index.name for index in open_indices(cls, options) if index.default is index.empty]
     return {**options, **dict.fromkeys(required, PER_LAYER)}
 
 
 def per_layer(options: Mapping[str, Any]) -> list[str]:
-    """The options that receive each layer's own index."""
+    """Returns the keys of the options that receive each layer's own index."""
     return [key for key, value in options.items() if key in LAYER_INDICES and value == PER_LAYER]
 
 
 def in_layer(options: Mapping[str, Any], index: int) -> dict[str, Any]:
-    """The options as that layer receives them. Outside a model, an activation is that of layer 0."""
+    """Returns the options with PER_LAYER replaced by `index`. Outside a model, callers use index 0."""
     return {**options, **dict.fromkeys(per_layer(options), index)}
 
 
@@ -103,7 +106,7 @@ def whole_number(value: Any) -> Any:
 
 
 def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
-    """Returns the arguments of a class or function, without *args and **kwargs. It may have no signature."""
+    """Returns the parameters of a class or function, without *args and **kwargs. Empty if it has no signature."""
     try:
         parameters = inspect.signature(function).parameters.values()
     except ValueError:

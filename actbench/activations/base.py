@@ -1,6 +1,6 @@
 """The classes that every activation derives from.
 
-Shapes: F is the width an activation sees, (..., F) in and (..., F) out; G is the number of sets of coefficients.
+Shapes: F is the activation's width, so it maps (..., F) to (..., F). G is the number of sets of coefficients.
 """
 
 import warnings
@@ -35,29 +35,29 @@ UNSCALED = Scale(1.0, 1.0)
 
 
 class Activation(nn.Module):
-    """An element-wise or row-wise function with, possibly, learnable coefficients.
+    """Base class of activation functions. They act element-wise or row-wise, and may have learnable coefficients.
 
-    A subclass writes `compute` in plain PyTorch; it always receives at least fp32, even under bf16 autocast.
-    Constructor keyword arguments are the activation's options in a recipe, except `width`, which receives F, or None if
-    F is unknown.
+    A subclass implements `compute` in plain PyTorch. `compute` always receives at least fp32, even under bf16 autocast.
+    The constructor's keyword arguments are the activation's options in a recipe, except `width`, which receives F, or
+    None if F is unknown.
     """
 
     name: ClassVar[str] = ""
     spelling: ClassVar[str] = ""  # a built-in activation's name in figures and LaTeX, as its paper writes it
-    formula: ClassVar[str] = ""  # LaTeX, of compute
+    formula: ClassVar[str] = ""  # what `compute` computes, in LaTeX
     source: ClassVar[str] = ""  # who proposed it: authors, year, where
     symbols: ClassVar[Mapping[str, str]] = {}  # parameter name -> its LaTeX symbol in the formula
     gated: ClassVar[bool] = False  # a gated activation's compute takes (gate, value), each (..., F)
     whole_row: ClassVar[bool] = False  # an element's value depends on its whole row, as in a normalisation
-    surrogate_gradient: ClassVar[bool] = False  # the backward pass is meant to differ from the derivative
-    weight_decay: ClassVar[float] = 0.0  # of the coefficients, unless a recipe says otherwise
-    lr_multiplier: ClassVar[float] = 1.0  # of the model's learning rate, unless a recipe says otherwise
+    surrogate_gradient: ClassVar[bool] = False  # True: the backward pass deliberately differs from the derivative
+    weight_decay: ClassVar[float] = 0.0  # weight decay of the coefficients, unless a recipe overrides it
+    lr_multiplier: ClassVar[float] = 1.0  # multiplies the learning rate of the coefficients; a recipe may override it
     not_fitted: ClassVar[tuple[str, ...]] = ()  # coefficients that keep their initial values in a swap
-    native_low_precision: ClassVar[bool] = False  # True: torch's own kernel already computes in fp32 inside
+    native_low_precision: ClassVar[bool] = False  # True: torch's kernel already computes in fp32 internally
     compute: Callable[..., Tensor]  # the function itself: (..., F) -> (..., F)
-    block_width: int | None = None  # F, where the activation was made for a certain width
-    matched_scale: Scale = UNSCALED  # set by a recipe that matches scales; `compute` stays as it is written
-    # The values of its parameters and buffers, from before it went to the meta device, which keeps none.
+    block_width: int | None = None  # F, if the activation was built for a specific width
+    matched_scale: Scale = UNSCALED  # set by scale matching; applied around `compute`, which stays unscaled
+    # Copies of the parameters and buffers, saved on a move to the meta device, where tensors hold no values.
     values_off_meta: Mapping[str, Tensor] = {}
 
     def forward(self, *inputs: Tensor) -> Tensor:
@@ -79,20 +79,21 @@ class Activation(nn.Module):
             return self.compute_at_scale(*inputs)
 
     def compute_at_scale(self, x: Tensor, *value: Tensor) -> Tensor:
-        """c `compute`(k x), with the constants of `matched_scale`. A gated function also receives its `value`."""
+        """Returns c * compute(k * x), with k and c from `matched_scale`. A gated function also receives `value`."""
         k, c = self.matched_scale
         compute = self.compute if torch.compiler.is_compiling() else self._compute_eagerly
         y = compute(x if k == 1 else k * x, *value)
         return y if c == 1 else c * y
 
     def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
-        """`compute`, or an `EagerForm` of it where a built-in activation has one. No subclass inherits such a form."""
+        """Calls `compute`, or a built-in activation's faster `EagerForm`, which subclasses do not inherit."""
         return self.compute(*inputs)
 
     def _apply(self, fn: Callable[[Tensor], Tensor], recurse: bool = True) -> Self:
-        """Keeps its values through the meta device and `to_empty`, since a model's own initialisation cannot know them.
+        """Preserves the values of parameters and buffers across a move to the meta device and `to_empty`.
 
-        torch has no hook for these moments. Its own RNN, and torchmetrics, override this method to follow such moves.
+        A model's own initialisation cannot restore them, and torch has no hook for these moves. torch's RNN and
+        torchmetrics override this method to track such moves too.
         """
         before = {name: tensor.data for name, tensor in tensors_of(self).items() if not is_lazy(tensor)}
         super()._apply(fn, recurse)
@@ -102,20 +103,20 @@ class Activation(nn.Module):
         return self
 
     def _carry_over(self, name: str, old: Tensor, new: Tensor) -> None:
-        if _has_memory(old) and new.is_meta:
+        if _holds_values(old) and new.is_meta:
             self.values_off_meta = {**self.values_off_meta, name: old.cpu()}
-        elif _has_memory(old) and _has_memory(new) and new.data_ptr() != old.data_ptr():
+        elif _holds_values(old) and _holds_values(new) and new.data_ptr() != old.data_ptr():
             _fill(new, old)
         elif old.is_meta and not new.is_meta:
             if name in self.values_off_meta:
                 _fill(new, self.values_off_meta[name])
-            elif new.is_floating_point():  # until they are loaded, they must not pass for coefficients
+            elif new.is_floating_point():  # NaN, so that uninitialised memory is not mistaken for coefficients
                 new.detach().fill_(torch.nan)
                 warnings.warn(BUILT_ON_META, stacklevel=1)
 
     @property
     def draws(self) -> bool:
-        """Whether `compute` draws random numbers now, in training for example."""
+        """Whether `compute` draws random numbers in the module's current mode (training or evaluation)."""
         return any(isinstance(part, Activation) and part.draws for part in self.children())
 
     @property
@@ -128,7 +129,8 @@ class Activation(nn.Module):
         """Evaluates the function at `x` (N,) for plotting, averaged over channels if they differ.
 
         A gated function is plotted against its gate, with a value of 1. For a row-wise function, one element varies
-        while the rest of its row is held fixed; the rows come from `inputs` (R, F), which the activation received.
+        while the rest of its row is held fixed. The rows come from `inputs` (R, F), a sample of the activation's
+        inputs.
         """
         if not self.whole_row:
             if self.block_width is None or not self.differs_by_channel:
@@ -145,31 +147,31 @@ class Activation(nn.Module):
         return total
 
     def channel_curves(self, x: Tensor) -> Tensor:
-        """Each channel's function at `x` (N,), as (N, F). It is for an element-wise activation of a known width."""
+        """Evaluates each channel's function at `x` (N,), giving (N, F). For element-wise activations of known width."""
         return self._with_unit_value(x[:, None].expand(-1, self.block_width or 1))
 
     def _with_unit_value(self, x: Tensor) -> Tensor:
-        """The activation as written; a gated one as a function of its gate, with a value of 1."""
+        """Evaluates the unscaled activation. A gated one is evaluated as a function of its gate, with a value of 1."""
         return self.compute(x, torch.ones_like(x)) if self.gated else self.compute(x)
 
     def plain_formula(self, x: str, code: Code) -> str:
-        """A built-in activation of the variable `x` as a PyTorch expression, with its coefficients as constants.
+        """Returns the activation as PyTorch source code in the variable `x`, with its coefficients as constants.
 
-        A gated one leaves out its value. Raises NotWritten.
+        A gated activation omits the multiplication by its value. Raises NotWritten if it has no such expression.
         """
-        raise NotWritten(f"{self.name} has no written form")
+        raise NotWritten(f"{self.name} cannot be written as a formula")
 
     @classmethod
     def expand(cls, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """Resolves references (to a file) in the options. Returns one set for all slots, or one per slot.
+        """Resolves file references in the options. Returns one set of options for all layers, or one set per layer.
 
-        Per-slot sets are in layer order, optionally followed by BERT's pooler. Raises ValueError.
+        Per-layer sets are in layer order, optionally followed by a set for BERT's pooler. Raises ValueError.
         """
         return [dict(options)]
 
     @classmethod
     def fixed_width(cls, options: Mapping[str, Any]) -> int | None:
-        """The only F at which the activation works; None if any F works."""
+        """Returns the only width F at which the activation works, or None if it works at any width."""
         return None
 
 
@@ -192,7 +194,10 @@ class ElementwiseActivation(Activation):
             raise ValueError(f"{self.sets} groups do not divide a width of {width}")
 
     def coefficient(self, start: float | Sequence[float]) -> nn.Parameter:
-        """A new parameter with every set initialised to `start`: () or (k,) per layer, (G,) or (G, k) for G sets."""
+        """Creates a parameter with every set initialised to `start`.
+
+        Its shape is () or (k,) if the whole layer shares one set of coefficients, and (G,) or (G, k) for G sets.
+        """
         value = torch.tensor(start, dtype=torch.float32)
         if self.sets is None:
             return nn.Parameter(value)
@@ -210,12 +215,12 @@ class ElementwiseActivation(Activation):
 
 
 def tensors_of(module: nn.Module) -> dict[str, Tensor]:
-    """Its parameters and buffers, by name."""
+    """Returns the module's parameters and buffers by name."""
     return {**dict(module.named_parameters()), **dict(module.named_buffers())}
 
 
-def _has_memory(tensor: Tensor) -> bool:
-    """Whether it holds all its values itself, unlike a shard or a tensor on the meta device."""
+def _holds_values(tensor: Tensor) -> bool:
+    """Whether the tensor is dense and stores all its values, unlike a shard or a tensor on the meta device."""
     return type(tensor) in (Tensor, nn.Parameter) and tensor.layout == torch.strided and not tensor.is_meta
 
 

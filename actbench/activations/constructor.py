@@ -1,7 +1,7 @@
-"""Builds an activation from its class and checked options. options.py does so from a name and a recipe's options.
+"""Builds an activation from its class and validated options. To build one from its name, see options.py.
 
-An `Activation` states whether it is gated and which widths it takes. Of a plain module or function that is found out by
-calling it, so the answer may depend on the options.
+An `Activation` declares whether it is gated and which widths it supports. For a plain module or function, actbench
+finds this out by calling it, so the answer may depend on the options.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def is_custom(cls: type[Activation]) -> bool:
-    """Whether its code may do anything, and so needs the guards of custom/. actbench's own classes do not."""
+    """Whether the class is third-party code, which needs the safeguards in custom/. Built-in classes do not."""
     return is_wrapped_module(cls) or not cls.__module__.startswith("actbench.")
 
 
@@ -28,7 +28,7 @@ def construct(cls: type[Activation], options: Mapping[str, Any], width: int | No
     """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown."""
     if is_custom(cls):
         return construct_custom(cls, options, width)
-    with seeded():  # a random start is the same in every run
+    with seeded():  # so that a random initialisation is the same in every run
         activation = cls(**with_width(cls, options, width))
     widen(activation)
     if activation.block_width is None:
@@ -37,7 +37,7 @@ def construct(cls: type[Activation], options: Mapping[str, Any], width: int | No
 
 
 def is_gated(cls: type[Activation], options: Mapping[str, Any]) -> bool:
-    """Whether it takes a gate and a value."""
+    """Whether the activation takes two inputs, a gate and a value."""
     if is_block(options):
         return False
     if is_wrapped_module(cls):
@@ -46,7 +46,7 @@ def is_gated(cls: type[Activation], options: Mapping[str, Any]) -> bool:
 
 
 def suitable_width(cls: type[Activation], options: Mapping[str, Any], near: int) -> int:
-    """A width at which the activation works: preferably `near`, rounded up to a multiple of its groups."""
+    """Returns a width at which the activation works: preferably `near`, rounded up to a multiple of its group count."""
     n_groups = groups(options)
     preferred = math.ceil(near / n_groups) * n_groups
     if is_wrapped_module(cls):

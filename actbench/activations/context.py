@@ -1,4 +1,4 @@
-"""Makes an activation independent of the process that builds it: of its seeds, default device and default dtype."""
+"""Makes building an activation independent of the process's random state, default device and default dtype."""
 
 import contextlib
 import random
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 @contextlib.contextmanager
 def seeded(seed: int = 0) -> Iterator[None]:
-    """Seeds the global RNGs for the body, and restores their state afterwards."""
+    """Seeds the global RNGs inside the `with` block, and restores their state afterwards."""
     import numpy as np
     import torch
 
@@ -30,14 +30,14 @@ def seeded(seed: int = 0) -> Iterator[None]:
 
 
 def on_cpu() -> contextlib.AbstractContextManager[Any]:
-    """Makes the CPU the default device for the body, unless it is already."""
+    """Makes the CPU the default device inside the `with` block, unless it already is."""
     import torch
 
     return contextlib.nullcontext() if torch.empty(0).is_cpu else torch.device("cpu")
 
 
 def widen(module: "nn.Module") -> bool:
-    """Casts the parameters and buffers of a narrower floating-point type to fp32. Returns whether there were any."""
+    """Casts low-precision floating-point parameters and buffers to fp32. Returns whether there were any."""
     tensors = [*module.parameters(), *module.buffers()]
     narrow = [tensor for tensor in tensors if tensor.dtype.is_floating_point and tensor.dtype.itemsize < 4]
     for tensor in narrow:

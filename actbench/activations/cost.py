@@ -34,13 +34,14 @@ setitem split squeeze stack t tensor_split to transpose type unbind unflatten un
 CONSTRUCTORS = "empty_like full_like new_empty new_full new_ones new_tensor new_zeros ones_like zeros_like"
 COSTS = {name: count for count, names in FUSED.items() for name in names.split()} | dict.fromkeys(FREE.split(), 0)
 
-# No count may change: with `ffn_width: matched_flops`, a stored model's width is derived from it at every load. So
-# these simplified formulas keep their former counts, and a plain function pays 1 for the adapter's `atleast_2d`.
+# These counts must never change: with `ffn_width: matched_flops`, a stored model's width is derived from them at every
+# load. So formulas that have since been simplified keep their former counts through these extra operations, and a plain
+# function is charged 1 for the adapter's `atleast_2d`.
 FORMER_EXTRA = {"raf": 2, "apl": 2, "xielu": 9}
 
 
 def flops_per_element(activation: Activation, width: int | None = None) -> float:
-    """Arithmetic operations of one forward `compute`, per output element.
+    """Returns the number of arithmetic operations per output element in one call of `compute`.
 
     `width` is F; it defaults to the width the activation was built for, else 256. It affects only row-wise functions,
     and only slightly.

@@ -23,13 +23,13 @@ from actbench.activations.validation import options_model
 from actbench.errors import BadInput, Problem
 
 LIMIT = 4.0  # a graph spans [-4, 4]
-POINTS = 401  # of a graph
+POINTS = 401  # number of points in a graph
 QUANTILES = 4096  # number of standard normal quantiles that stand in for the inputs of a row-wise function
 
 
 @dataclass(frozen=True)
 class Coefficients:
-    """One learnable parameter: its name in the code, its symbol in the formula, its shape and its starting values."""
+    """One learnable parameter: its name in the code, its symbol in the formula, its shape and its initial values."""
 
     name: str
     symbol: str
@@ -39,7 +39,7 @@ class Coefficients:
 
 @dataclass(frozen=True)
 class Option:
-    """One of the options a recipe can set: its default, as a recipe writes it, and its type in words."""
+    """An option that a recipe can set: its default in a recipe's notation, and its allowed values in words."""
 
     name: str
     default: str
@@ -117,7 +117,7 @@ def describe(name: str, options: Mapping[str, Any] | None = None) -> Description
 
 def _example(name: str, options: Mapping[str, Any]) -> Activation:
     if is_block(options):
-        raise BadInput(Problem("a whole block has no formula or curve to show", key=name))
+        raise BadInput(Problem("a custom feed-forward block has no formula or curve to show", key=name))
     return example(name, options, WIDTH)
 
 
@@ -129,7 +129,7 @@ def _family(cls: type[Activation]) -> str:
 
 @torch.no_grad()
 def graph(name: str, options: Mapping[str, Any] | None = None) -> tuple[Tensor, Tensor]:
-    """The function's graph on [-4, 4], x and y (401,). A row-wise function is given standard normal rows."""
+    """Samples the function on [-4, 4], and returns x and y (401,). A row-wise function gets standard normal rows."""
     x = torch.linspace(-LIMIT, LIMIT, POINTS)
     module = example(name, options or {}, WIDTH).eval()
     return x, curve(module, x, normal_inputs())
@@ -173,7 +173,7 @@ def _options(cls: type[Activation]) -> list[Option]:
 
 
 def _allowed(schema: Mapping[str, Any]) -> str:
-    """A JSON schema in words: "integer from 1 to 16", "rms or l2", "[number, number]"."""
+    """Describes a JSON schema in words: "integer from 1 to 16", "rms or l2", "[number, number]"."""
     if "anyOf" in schema:
         return " or ".join(_allowed(part) for part in schema["anyOf"])
     if "enum" in schema or "const" in schema:

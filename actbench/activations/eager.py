@@ -1,8 +1,9 @@
-"""Runs a hand-written forward and backward pass in the place of an activation's formula, uncompiled on a CPU.
+"""Replaces an activation's formula with hand-written forward and backward passes, in eager mode on a CPU.
 
-There, autograd makes a new tensor for each step of a polynomial, and several more in the backward pass. A hand-written
-form works in place and stays in the processor's cache. It gives values and first derivatives of ordinary tensors.
-Everything else gets the formula: the compiler, export, torch.func, second derivatives and other devices.
+In eager mode, autograd allocates a new tensor for each step of a polynomial, and several more in the backward pass. The
+hand-written passes work in place, so their data stays in the processor's cache. They compute only values and first
+derivatives of dense CPU tensors. Everything else falls back to the formula: torch.compile, export, torch.func, second
+derivatives and other devices.
 """
 
 from abc import ABC, abstractmethod
@@ -16,30 +17,36 @@ from torch.autograd import forward_ad
 
 
 class EagerForm(ABC):
-    """A function of x (..., F) and coefficients, as its formula and by hand. They differ by rounding alone."""
+    """A function of x (..., F) and coefficients, implemented twice: as a formula, and as hand-written passes.
+
+    The two implementations differ only by rounding.
+    """
 
     @abstractmethod
     def formula(self, x: Tensor, *coefficients: Tensor) -> Tensor:
-        """The function as the activation's `compute` writes it."""
+        """Computes the function in the same way as the activation's `compute`, for autograd to differentiate."""
 
     @abstractmethod
     def forward(self, x: Tensor, *coefficients: Tensor) -> tuple[Tensor, ...]:
-        """The output, followed by the intermediate results that `backward` needs."""
+        """Returns the output, followed by the intermediate results that `backward` needs."""
 
     @abstractmethod
     def backward(self, grad: Tensor, *saved: Tensor) -> tuple[Tensor, ...]:
-        """The gradients by x and the coefficients. `saved` is x, the coefficients and the intermediate results."""
+        """Returns the gradients with respect to x and the coefficients.
+
+        `saved` holds x, the coefficients and the intermediate results of `forward`.
+        """
 
     def __call__(self, x: Tensor, *coefficients: Tensor) -> Tensor:
-        """Computes the function by hand where that is possible, and otherwise by its formula."""
+        """Uses the hand-written passes where possible, and the formula otherwise."""
         if all(is_dense_cpu_tensor(tensor) and tensor.dtype == x.dtype for tensor in (x, *coefficients)):
-            with suppress(RuntimeError):  # torch.func refuses _ByHand, even where it transforms none of its inputs
-                output: Tensor = _ByHand.apply(self, x, *coefficients)
+            with suppress(RuntimeError):  # torch.func rejects it even if it transforms none of the inputs
+                output: Tensor = _EagerFunction.apply(self, x, *coefficients)
                 return output
         return self.formula(x, *coefficients)
 
 
-class _ByHand(torch.autograd.Function):
+class _EagerFunction(torch.autograd.Function):
     """Connects an EagerForm to autograd."""
 
     @staticmethod
@@ -51,7 +58,7 @@ class _ByHand(torch.autograd.Function):
 
     @staticmethod
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
-        if is_dense_cpu_tensor(grad) and not torch.is_grad_enabled():  # it is enabled for a second derivative
+        if is_dense_cpu_tensor(grad) and not torch.is_grad_enabled():  # grad mode is on for a second derivative
             return None, *ctx.form.backward(grad, *ctx.saved_tensors)
         inputs = ctx.saved_tensors[: len(ctx.needs_input_grad) - 1]
         pull_back = torch.func.vjp(ctx.form.formula, *inputs)[1]
@@ -59,7 +66,7 @@ class _ByHand(torch.autograd.Function):
 
 
 def is_dense_cpu_tensor(tensor: Tensor) -> bool:
-    """Whether a tensor is just numbers in the CPU's memory, which nothing traces or transforms."""
+    """Whether this is an ordinary tensor in CPU memory that is not being traced or transformed."""
     if torch.jit.is_tracing():
         return False
     if type(tensor) not in (Tensor, nn.Parameter) or not tensor.is_cpu or tensor.is_nested:
@@ -72,7 +79,10 @@ def is_dense_cpu_tensor(tensor: Tensor) -> bool:
 
 
 def horner_in_place(coefficients: Sequence[float] | Tensor, x: Tensor, out: Tensor | None = None) -> Tensor:
-    """c_0 + c_1 x + ... in a single tensor, for two or more numbers, or for coefficients by row, (k, ..., 1)."""
+    """Evaluates c_0 + c_1 x + ... by Horner's rule, in a single output tensor.
+
+    `coefficients` are two or more numbers, or a tensor (k, ..., 1) with separate coefficients for each row.
+    """
     if isinstance(coefficients, Tensor):
         *lower, second, highest = coefficients.unbind()
         total = torch.mul(x, highest, out=out).add_(second)  # addcmul is slow if two of its operands are broadcast
@@ -90,7 +100,7 @@ def derivative(coefficients: Sequence[Any]) -> list[Any]:
 
 
 def power_sums(weights: Tensor, x: Tensor, count: int, *, by_row: bool = False) -> Tensor:
-    """The sums of w, w x, w x^2, ...: (count,), or by row (count, ..., 1). Overwrites the weights w."""
+    """Returns the sums of w, w x, w x^2, ...: (count,), or (count, ..., 1) with `by_row`. Overwrites the weights w."""
     sums = []
     for power in range(count):
         if power:

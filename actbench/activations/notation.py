@@ -1,7 +1,7 @@
-"""Reads NAME(option=...), in which a user names an activation together with its options.
+"""Parses the notation NAME(option=...), in which a user names an activation together with its options.
 
-Only what a user types is read so. A run or a checkpoint records name and options apart, and whether its code may run is
-decided by the bare name.
+Only user input is parsed this way. A run or a checkpoint stores the name and the options separately, and the name alone
+decides whether its code may be executed.
 """
 
 import ast
@@ -17,10 +17,10 @@ from actbench.errors import BadInput, Problem
 
 RESERVED = ("matched_scale", "name")  # a recipe has these keys beside the options
 WITH_INNER = ("glu", "polycom")  # their option `inner` names another activation
-WITH_INIT = ("raf", "rbf")  # and so may their option `init`
-# With their default options, these built-in activations and torch's classes of the same name are one function.
+WITH_INIT = ("raf", "rbf")  # their option `init` may name another activation
+# With default options, each of these built-in activations equals torch's class of the same name.
 ALSO_IN_TORCH = ("elu", "gelu", "mish", "relu", "selu", "sigmoid", "silu", "softplus", "tanh")
-YAML_WORDS = {"true": True, "false": False, "null": None}  # recipes and the manual spell these values so
+YAML_WORDS = {"true": True, "false": False, "null": None}  # how recipes and the manual spell these values
 
 
 def split_activations(text: str) -> tuple[str, ...]:
@@ -35,17 +35,18 @@ def split_activations(text: str) -> tuple[str, ...]:
 
 
 def name_and_options(text: str, others: Mapping[str, Any] | None = None) -> tuple[str, dict[str, Any]]:
-    """The name in "raf(degrees=[3, 2])" or "mine.py:MyAct", and its options together with the `others`.
+    """Parses "raf(degrees=[3, 2])" or "mine.py:MyAct" into a name and options, and merges `others` into the options.
 
-    The name is returned as it is registered: "raf" for "RAF".
-    The options of an inner activation, as in "glu(inner='raf(degrees=[3, 2])')", become the option `inner_options`.
-    Raises BadInput for a formula, and if the parentheses hold anything but options with literal values, or repeat one
-    of the others.
+    The name is returned in its registered spelling: "raf" for "RAF". The options of an inner activation, as in
+    "glu(inner='raf(degrees=[3, 2])')", become the option `inner_options`.
+
+    Raises BadInput if the text is a formula, if the parentheses hold anything but options with literal values, or if an
+    option is also in `others`.
     """
     name, options = outer_name_and_options(text, others)
-    inner, apart = options.get("inner"), options.get("inner_options") or {}
-    if name in WITH_INNER and isinstance(inner, str) and isinstance(apart, Mapping):
-        options["inner"], inner_options = name_and_options(inner, apart)
+    inner, given_inner_options = options.get("inner"), options.get("inner_options") or {}
+    if name in WITH_INNER and isinstance(inner, str) and isinstance(given_inner_options, Mapping):
+        options["inner"], inner_options = name_and_options(inner, given_inner_options)
         if inner_options:
             options["inner_options"] = inner_options
     if name in WITH_INIT and isinstance(options.get("init"), str):
@@ -54,20 +55,20 @@ def name_and_options(text: str, others: Mapping[str, Any] | None = None) -> tupl
 
 
 def with_plain_name(text: str) -> str:
-    """The text with its name as it is registered: "raf(degrees=[3, 2])" for "RAF(degrees=[3, 2])"."""
+    """Rewrites the name in its registered spelling: "RAF(degrees=[3, 2])" becomes "raf(degrees=[3, 2])"."""
     name = text.partition("(")[0].rstrip()
     return plain_name(name) + text.removeprefix(name)
 
 
 def prefer_built_in(name: str, options: Mapping[str, Any]) -> str:
-    """Returns "gelu" for "GELU", so that both name one run. With options, such a name means torch's class."""
+    """Maps "GELU" to "gelu", so that both give the same run. With options, "GELU" still means torch's class."""
     if options or name in available():
         return name
     return spelt_as(name, ALSO_IN_TORCH)
 
 
 def outer_name_and_options(text: str, others: Mapping[str, Any] | None) -> tuple[str, dict[str, Any]]:
-    """Like `name_and_options`, but it reads no text among the options, which may be those of a stored run."""
+    """Like `name_and_options`, but does not parse string-valued options, because they may come from a stored run."""
     refuse_formula(text)
     name, options = _parse(text)
     others = others or {}
@@ -86,11 +87,11 @@ def _parse(text: str) -> tuple[str, dict[str, Any]]:
     for bracket in re.finditer(r"\(", text):
         with suppress(SyntaxError, ValueError, TypeError):
             return text[: bracket.start()].rstrip(), _keywords(text[bracket.start() :])
-    raise BadInput(Problem("options are given as in 'raf(degrees=[3, 2])'", text, hint="text needs quotes"))
+    raise BadInput(Problem("options are given as in 'raf(degrees=[3, 2])'", text, hint="strings need quotes"))
 
 
 def _keywords(arguments: str) -> dict[str, Any]:
-    """The values in "(a=1, b=(2, 3))" as a recipe has them: a tuple becomes a list."""
+    """Parses "(a=1, b=(2, 3))" into the types that a recipe would give: a tuple becomes a list."""
     call = ast.parse(f"f{arguments}", mode="eval").body
     if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or call.args:
         raise ValueError(arguments)

@@ -1,10 +1,10 @@
-"""Turns a recipe's activation into a module, or says which key is wrong.
+"""Builds an activation module from a recipe's name and options, or reports which key is wrong.
 
-A recipe has only text: `activation: {name: raf, degrees: [3, 2]}`. `create("raf", degrees=[3, 2])` builds that RAF.
+A recipe says `activation: {name: raf, degrees: [3, 2]}`, and `create("raf", degrees=[3, 2])` builds that RAF.
 
-A mistake, such as `degree: [3, 2]`, must be found before a study has trained for an hour, and reported at its line.
-The options are the arguments of the class's constructor, so `option_problems` tries them: it builds the activation
-and, if that is a user's, runs it. If the constructor raises, it leaves out each option in turn to find the culprit.
+A mistake, such as `degree: [3, 2]`, must be found before training starts, and be reported with its line. The options
+are the arguments of the class's constructor, so `option_problems` checks them by building the activation, and by
+running it if it is user-defined. If the constructor raises, each option is left out in turn to find the faulty one.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     from actbench.activations.base import Activation, Scale
 
-SMALL_WIDTH = 4  # at which an activation is tried where the model's width is not known
+SMALL_WIDTH = 4  # the width at which an activation is checked if the model's width is unknown
 
 _PASSED: set[tuple[type[Activation], str, int]] = set()  # (class, options, width)
 
@@ -49,10 +49,10 @@ _PASSED: set[tuple[type[Activation], str, int]] = set()  # (class, options, widt
 def create(
     name: str, *, width: int | None = None, matched_scale: Mapping[str, float] | None = None, **options: Any
 ) -> Activation:
-    """A new activation module, for inputs (..., width) where the width is known.
+    """Creates an activation module. `width` is the size of the inputs' last dimension, if it is known.
 
-    Options may also follow the name, as in "raf(degrees=[3, 2])". A `matched_scale` of {"input": k, "output": c} makes
-    it c f(k x).
+    Options may also follow the name, as in "raf(degrees=[3, 2])". With a `matched_scale` of {"input": k, "output": c},
+    the module computes c f(k x).
 
     Raises BadInput for an unknown name, an unknown option, a wrong value, or a width that does not suit the options.
     """
@@ -63,7 +63,7 @@ def create(
 
 
 def scale_from(constants: Any) -> Scale:
-    """The scale that a user gives as {"input": k, "output": c}. Raises BadInput for anything else."""
+    """Converts a user's {"input": k, "output": c} to a Scale. Raises BadInput for anything else."""
     from actbench.activations.base import Scale
 
     with suppress(TypeError):
@@ -75,10 +75,13 @@ def scale_from(constants: Any) -> Scale:
 
 
 def create_with(name: str, options: Mapping[str, Any], width: int | None) -> Activation:
-    """Like `create`, for a bare name, as a run or a checkpoint records it, and for options of any names."""
+    """Like `create`, but takes the name and the options separately, as a run or a checkpoint stores them.
+
+    The options are a mapping, so their keys cannot clash with the arguments of `create`.
+    """
     import torch
 
-    cls = get(name)  # first, because it refuses parentheses
+    cls = get(name)  # called first, because it rejects a name with parentheses
     options = expand_single(name, options)
     device = torch.get_default_device()
     with on_cpu():  # the constructor may read tensor values, even if the model is on the meta device
@@ -94,12 +97,12 @@ def create_with(name: str, options: Mapping[str, Any], width: int | None) -> Act
             raise BadInput(Problem(str(error), key=name)) from None
         if any(parameter.is_meta for parameter in activation.parameters()):
             hint = 'create or swap it after init_empty_weights has ended, or use torch.device("meta") instead'
-            raise BadInput(Problem("its coefficients lose their values as they are made", key=name, hint=hint))
+            raise BadInput(Problem("its coefficients are on the meta device, without values", key=name, hint=hint))
         return activation.to(device)
 
 
 def option_problems(name: str, options: Mapping[str, Any], width: int | None = None) -> list[tuple[str, str, str]]:
-    """What is wrong with an activation's name and options, as (key, message, hint); empty when all is well."""
+    """Checks an activation's name and options. Returns a (key, message, hint) for each problem found."""
     try:
         name, options = outer_name_and_options(name, options)
     except BadInput as error:
@@ -114,10 +117,10 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
 
 
 def _with_working_options(problems: list[Problem], name: str, options: Mapping[str, Any]) -> list[Problem]:
-    """Ends the problems of a block with the options that mend them, if some are found."""
+    """Gives the last of a block's problems a hint with options that would fix them, if any are found."""
     from actbench.activations.custom.blocks.hints import to_type
 
-    completed = _completed(name, options)
+    completed = _completed_options(name, options)
     if completed is not None and completed != options:
         hint = f"these example values make it run; {to_type(options, completed)}"
     elif missing := [f"{problem.key}=..." for problem in problems if problem.kind == "no option"]:
@@ -127,24 +130,27 @@ def _with_working_options(problems: list[Problem], name: str, options: Mapping[s
     return [*problems[:-1], replace(problems[-1], hint=hint)]
 
 
-def _completed(name: str, options: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """The options of a block with those that it lacks; None if none are found."""
+def _completed_options(name: str, options: Mapping[str, Any]) -> Mapping[str, Any] | None:
+    """Returns a block's options with working values for the missing ones, or None if no such values are found."""
     from actbench.activations.custom.blocks.hints import working_options
 
-    with suppress(BadInput):  # it does not load, or it is no module
+    with suppress(BadInput):  # the code does not load, or is not a module
         options_model(get(name), options)
         return working_options(get(name), options)
     return None
 
 
 def looks_like_block(name: str, options: Mapping[str, Any]) -> bool:
-    """Whether it can be a whole feed-forward block, and has two or more matrices. Raises BadInput as `get` does."""
+    """Whether the module works as a whole feed-forward block, and has at least two weight matrices.
+
+    Raises BadInput if `get` does.
+    """
     as_block: Mapping[str, Any] = with_required_index(get(name), {**options, BLOCK: True})
     if _option_problems(name, as_block, None):
-        as_block = _completed(name, as_block) or as_block
-    return (
-        not _option_problems(name, as_block, None) and len(matrix_parameters(example(name, as_block, SMALL_WIDTH))) > 1
-    )
+        as_block = _completed_options(name, as_block) or as_block
+    if _option_problems(name, as_block, None):
+        return False
+    return len(matrix_parameters(example(name, as_block, SMALL_WIDTH))) > 1
 
 
 def _option_problems(name: str, options: Mapping[str, Any], width: int | None) -> list[Problem]:
@@ -172,12 +178,12 @@ def _option_problems(name: str, options: Mapping[str, Any], width: int | None) -
 
 
 def _try_out(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> None:
-    """Builds the activation, and runs it if it is a user's. Raises whatever is wrong with it or with the options."""
+    """Builds the activation, and runs it if it is user-defined. Any error in its code or options propagates."""
     for expanded in cls.expand(options):
         checked = validate_options(cls, expanded)
         tried_width = width or suitable_width(cls, checked, SMALL_WIDTH)
         attempt = (cls, repr(sorted(checked.items())), tried_width)
-        if attempt in _PASSED:  # a study asks for every run
+        if attempt in _PASSED:  # a study repeats this check for every run
             continue
         if is_custom(cls):
             with isolated():
@@ -214,15 +220,15 @@ def expand(name: str, options: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def expand_single(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The expanded options. Raises BadInput if they expand to one set per slot."""
+    """Returns the expanded options. Raises BadInput if they expand to one set per layer."""
     first, *others = expand(name, options)
     if others:
-        raise BadInput(Problem(f"these options are for {1 + len(others)} slots, one set each", key=name))
+        raise BadInput(Problem(f"these options are for {1 + len(others)} layers, one set each", key=name))
     return first
 
 
 def canonical(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options that differ from the activation's defaults. Raises BadInput as `get` does."""
+    """Returns the options that differ from the activation's defaults. Raises BadInput for an unknown name."""
     name, options = outer_name_and_options(name, options)
     cls = get(name)
     try:
@@ -235,23 +241,23 @@ def canonical(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def has_coefficients(name: str, options: Mapping[str, Any]) -> bool:
-    """Whether the activation has anything to learn. Raises BadInput as `create` does."""
+    """Whether the activation has learnable coefficients. Raises BadInput for a bad name or bad options."""
     name, options = outer_name_and_options(name, options)
-    if is_block(options):  # its parameters count as weights
+    if is_block(options):  # a block's parameters count as ordinary weights
         return False
     parameters = list(example(name, options, SMALL_WIDTH).parameters())
     return len(parameters) > 0
 
 
 def example(name: str, options: Mapping[str, Any], near: int) -> Activation:
-    """The activation with these options, for a width near `near` that suits them. Raises BadInput as `create` does."""
+    """Builds the activation at a width that suits its options, preferably `near`. Raises BadInput if that fails."""
     return create_with(name, options, suitable_width(get(name), options, near))
 
 
 def inner_activation(
     name: str, options: Mapping[str, Any] | None = None, width: int | None = None, key: str = "inner"
 ) -> Activation:
-    """Builds the single-input activation that another one's option `key` names. Raises ValueError."""
+    """Builds the single-input activation that the option `key` of an outer activation names. Raises ValueError."""
     refuse_import_path(name, key)
     try:
         inner = create_with(name, options or {}, width)
@@ -274,10 +280,10 @@ def refuse_import_path(name: str, key: str) -> None:
 
 
 def curve(module: Activation, x: Tensor, inputs: Tensor) -> Tensor:
-    """`module.curve`, which a user may have written, at the module's scale. Raises BadInput when it does not work."""
+    """Evaluates `module.curve` with the module's matched scale. Raises BadInput if a user's `curve` fails."""
     k, c = module.matched_scale
     try:
         return c * module.curve(k * x, k * inputs)
     except Exception as error:
         hint = "curve(self, x, inputs) must turn any (N,) into (N,)"
-        raise BadInput(Problem(f"{type(module).__name__} cannot be drawn: {error}", hint=hint)) from None
+        raise BadInput(Problem(f"{type(module).__name__} cannot be plotted: {error}", hint=hint)) from None

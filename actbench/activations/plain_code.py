@@ -1,7 +1,7 @@
-"""Writes a built-in activation with its learned coefficients as plain PyTorch with constants.
+"""Generates plain PyTorch source code for a built-in activation, with its learned coefficients as constants.
 
-A class gives its expression in `plain_formula`, if it has one. tests/analysis/test_formula.py holds that against
-`compute`.
+Each class that supports this returns its expression from `plain_formula`. tests/analysis/test_formula.py checks the
+expression against `compute`.
 """
 
 from __future__ import annotations
@@ -17,27 +17,27 @@ from actbench.activations import functions
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
-DIGITS = 6  # significant ones
+DIGITS = 6  # significant digits of each constant
 
 
 class NotWritten(Exception):
-    """The activation has no formula with a few constants. The message says why."""
+    """The activation cannot be written as a formula with a few constants. The message says why."""
 
 
 class Code:
-    """The statements that an expression needs before it, as `lines`."""
+    """Collects, in `lines`, the assignments that must precede a generated expression."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
 
     def call(self, activation: Activation, x: str) -> str:
-        """The expression of an activation of the variable `x`. Raises NotWritten."""
+        """Returns the source code that applies the activation to the variable `x`. Raises NotWritten."""
         if not type(activation).__module__.startswith(functions.__name__):
             raise NotWritten(f"{activation.name or type(activation).__name__} is not built in")
         return activation.plain_formula(x, self)
 
     def variable(self, expression: str, name: str = "u") -> str:
-        """Gives a value a variable, so that it is computed once, and returns that."""
+        """Assigns the expression to a variable, so that it is computed only once. Returns the variable's name."""
         if expression.isidentifier():
             return expression
         n_taken = sum(line.startswith(name) for line in self.lines)
@@ -48,7 +48,7 @@ class Code:
 
 @torch.no_grad()
 def body_of(module: Activation) -> list[str]:
-    """The statements of a function of x, or of x and `value` if it is gated. Raises NotWritten."""
+    """Returns the body of a function of `x`, or of `x` and `value` for a gated activation. Raises NotWritten."""
     if any(getattr(part, "sets", None) for part in module.modules()):
         raise NotWritten("the coefficients differ by channel")
     k, c = module.matched_scale
@@ -64,12 +64,12 @@ def body_of(module: Activation) -> list[str]:
 
 
 def powers(x: str, order: int) -> list[str]:
-    """x, x**2, ..."""
+    """Returns the source code of x, x**2, ..., x**order."""
     return [x, *(f"{x}**{power}" for power in range(2, order + 1))]
 
 
 def polynomial(coefficients: Iterable[Tensor | float], x: str) -> str:
-    """c_0 + x * (c_1 + x * (c_2 + ...))."""
+    """Returns the source code of c_0 + x * (c_1 + x * (c_2 + ...))."""
     first, *others = coefficients
     if len(others) > 1:
         return f"{number(first)} + {x} * ({polynomial(others, x)})"
@@ -77,12 +77,12 @@ def polynomial(coefficients: Iterable[Tensor | float], x: str) -> str:
 
 
 def weighted_sum(coefficients: Sequence[Tensor | float], terms: Sequence[str]) -> str:
-    """c_0 + c_1 * term_1 + c_2 * term_2 + ..., without a c_0 of zero."""
+    """Returns the source code of c_0 + c_1 * term_1 + c_2 * term_2 + ..., omitting c_0 if it is zero."""
     constant, *weights = coefficients
     products = [f"{number(weight)} * {term}" for weight, term in zip(weights, terms, strict=True)]
     return " + ".join([number(constant), *products] if constant else products)
 
 
 def number(value: Tensor | float) -> str:
-    """A constant, as it is written."""
+    """Formats a constant with DIGITS significant digits."""
     return f"{float(value):.{DIGITS}g}"

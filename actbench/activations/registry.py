@@ -1,4 +1,4 @@
-"""Finds an activation by name: built in, from an installed plug-in, or in a user's file, or by its import path."""
+"""Finds an activation class: built in, from an installed plug-in, in a user's file, or by its import path."""
 
 from __future__ import annotations
 
@@ -28,29 +28,30 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound="type[Activation]")
 
 PACKAGE = "actbench.activations"  # also the group of entry points that plug-ins use: name = "module:Class"
-# Built-in activations that give way to a user's or a plug-in's of the same name, which stored runs may have used.
-YIELDING = {
+# Built-in activations that a user's or a plug-in's activation of the same name overrides, because stored runs may have
+# used that one.
+OVERRIDABLE = {
     *("bilinear", "clamped_swiglu", "elu", "selu", "softplus"),
     *("bitnet_glu", "bounded_swiglu", "drelu", "motif_glu", "situ_glu", "sssglu", "topk_geglu"),
 }
-TORCH_ALIASES = {"nn", "F", "nn.functional"}  # as code names these modules
+TORCH_ALIASES = {"nn", "F", "nn.functional"}  # the usual import aliases of torch's modules
 
 _registered: dict[str, type[Activation]] = {}
 
 
 def register(name: str) -> Callable[[C], C]:
-    """Class decorator that makes an `Activation` known as `name`. Raises ValueError when the name is taken."""
+    """Class decorator that registers an `Activation` under `name`. Raises ValueError if the name is taken."""
 
     def add(cls: C) -> C:
-        other = None if name in YIELDING else _registered.get(name)
+        other = None if name in OVERRIDABLE else _registered.get(name)
         if other is not None and inspect.getsourcefile(other) != inspect.getsourcefile(cls):
             raise ValueError(f"an activation named '{name}' is already registered by {other.__module__}")
         cls.name = name
         is_shipped = cls.__module__.startswith(f"{PACKAGE}.")
-        if is_shipped and name in YIELDING:
+        if is_shipped and name in OVERRIDABLE:
             _registered.setdefault(name, cls)
         elif is_shipped or not is_users_module(cls.__module__):
-            # A class in a user's file is not listed: `get` finds it by its file, as two versions may be loaded.
+            # A class in a user's file is not added: two versions of the file may be loaded, so `get` finds it by file.
             _registered[name] = cls
         return cls
 
@@ -58,15 +59,16 @@ def register(name: str) -> Callable[[C], C]:
 
 
 def available() -> list[str]:
-    """The names of all activations, sorted: built-in, registered, or offered by a plug-in, which is not loaded yet."""
+    """Returns the sorted names of all built-in, registered and plug-in activations, without loading any plug-in."""
     _load_built_in()
     return sorted({*_registered, *plugins().names})
 
 
 def plain_name(name: str) -> str:
-    """The registered name that `name` spells in another way: "poly_norm" for "PolyNorm". Any other stays as it is.
+    """Returns the registered spelling of a name: "poly_norm" for "PolyNorm". An unknown name is returned unchanged.
 
-    A name that is known as it is typed keeps its meaning: a plug-in's "RAF", and torch's "PReLU", which is not `prelu`.
+    A name that is known exactly as typed keeps its meaning, such as a plug-in's "RAF", or torch's "PReLU", which is not
+    the built-in `prelu`.
     """
     from actbench.activations.functions import library
 
@@ -75,30 +77,32 @@ def plain_name(name: str) -> str:
 
 
 def refuse_formula(text: str) -> None:
-    """Raises BadInput if the text is a formula. A plug-in may have any name, also one that looks like that."""
+    """Raises BadInput if the text is a formula, unless it is a known name: a plug-in's name may look like a formula."""
     if is_formula(text) and plain_name(text) not in available():
         raise BadInput(formula_problem(text))
 
 
 def get(name: str) -> type[Activation]:
-    """The class known as `name`, or the one a user's file holds ("mine.py:MyAct" or "mine.py:my_name").
+    """Returns the activation class registered as `name`, or defined in a file ("mine.py:MyAct" or "mine.py:my_name").
 
-    The names of torch.nn and transformers are known too, and so is an import path such as "timm.layers:GELUTanh".
-    A registered name may be spelt as in a paper: "PolyNorm" is poly_norm.
-    Raises BadInput, naming the nearest known activation, when there is none, and when a plug-in does not load.
+    The activation names of torch.nn and transformers are accepted too, as are import paths such as
+    "timm.layers:GELUTanh". A registered name may be spelt as in a paper: "PolyNorm" means poly_norm.
+
+    Raises BadInput if a plug-in does not load, or if the name is unknown. The error then suggests the closest known
+    name.
     """
     from actbench.activations.functions import library
 
     refuse_formula(name)
     name = plain_name(name)
     if name.endswith(")") and name not in _registered:
-        hint = "here the name stands alone, without options in parentheses"
+        hint = "give only the name here, without options in parentheses"
         raise BadInput(Problem(f"unknown activation '{name}'", hint=hint))
     name = by_file(name)
     file = source_file(name)
     if file is not None:
         return loading.from_file(file, name.rpartition(":")[2])
-    if name in _registered and not (name in YIELDING and name in plugins().names):
+    if name in _registered and not (name in OVERRIDABLE and name in plugins().names):
         return _registered[name]
     if name in plugins().names:
         return _from_plugin(name)
@@ -118,9 +122,9 @@ def get(name: str) -> type[Activation]:
 
 
 def is_built_in(name: str) -> bool:
-    """Whether the activation ships with actbench or torch. Raises BadInput as `get` does.
+    """Whether the activation ships with actbench or torch. Raises BadInput for an unknown name.
 
-    Nothing is imported for an import path, which may come from a run that is not trusted.
+    An import path is never imported here, because it may come from an untrusted run.
     """
     if is_import_path(name):
         return False
@@ -132,7 +136,7 @@ def is_built_in(name: str) -> bool:
 
 
 def source_file(name: str) -> Path | None:
-    """The user's file behind "mine.py:MyAct", or None for an activation that is known by its name."""
+    """Returns the path of the file in "mine.py:MyAct", or None if the name does not refer to a file."""
     file, colon, _ = name.rpartition(":")
     return user_path(file) if colon and file.endswith(".py") else None
 
@@ -153,7 +157,7 @@ def is_import_path(name: str) -> bool:
 
 
 def by_file(name: str) -> str:
-    """Turns an import path that leads to a user's own code into "file.py:MyAct". Any other name stays as it is."""
+    """Converts an import path into a user's own code to "file.py:MyAct". Any other name is returned unchanged."""
     import_path = split_import_path(name)
     if import_path and is_import_path(name) and (file := loading.module_file(import_path[0])):
         return f"{file}:{import_path[1]}"
@@ -161,24 +165,24 @@ def by_file(name: str) -> str:
 
 
 def distribution(name: str) -> str | None:
-    """The "name version" of the installed distribution that provides the activation; None for all others."""
+    """Returns "name version" of the installed package whose plug-in provides the activation, or None if none does."""
     return _providers(name) if name in plugins().names and name not in clashes() else None
 
 
 def clashes() -> dict[str, str]:
-    """Plug-in activations that a built-in one of the same name shadows: {name: distribution}."""
+    """Returns the plug-in activations that a built-in activation of the same name shadows, as {name: distribution}."""
     _load_built_in()
     return {name: _providers(name) for name in sorted(plugins().names) if name in _registered and is_built_in(name)}
 
 
 @functools.cache
 def plugins() -> EntryPoints:
-    """The activations that installed distributions declare; none is loaded."""
+    """Returns the entry points of the activations that installed packages declare, without loading them."""
     points: dict[tuple[str, str], EntryPoint] = {}
     for installed in distributions():
         with contextlib.suppress(Exception):  # `entry_points()` would fail on any package's unreadable metadata
             for point in installed.entry_points.select(group=PACKAGE):
-                points.setdefault((installed.name, point.name), point)  # it may be on the path twice
+                points.setdefault((installed.name, point.name), point)  # a package may be on sys.path twice
     return EntryPoints(points.values())
 
 

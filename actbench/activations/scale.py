@@ -1,16 +1,17 @@
-"""Brings an activation to GELU's scale: f becomes c f(k x).
+"""Scale matching: rescales an activation f to c f(k x), so that it has the scale of GELU.
 
-The matrices before and after an activation can absorb k and c, so every c f(k x) gives the same set of models. But
-they start at other sizes and learn at other rates, which moves the loss as much as most changes of shape do.
+The linear layers before and after an activation can absorb k and c, so every c f(k x) can represent the same set of
+models. But k and c change those layers' effective initialisation and learning rate, which affects the loss as much as
+most changes of shape do.
 
-The rule needs no training. On normal inputs of the size that the layer starts with,
+Matching needs no training. For normal inputs with the standard deviation that the layer has at initialisation,
 
-- k makes the function as nonlinear as GELU: a straight line leaves the same share of its variance unexplained;
+- k makes the function as nonlinear as GELU: a linear fit leaves the same fraction of its variance unexplained;
 - c gives its outputs GELU's root mean square.
 
-Both steps undo any constants that were there before, so all of c f(k x) are matched to one function. Where no k
-is found, f(x) and f(4 x) may remain two, and a caveat says so. In a gated function k scales the gate. A learnable
-function is matched as it starts.
+Both steps cancel any constants that f already contains, so every rescaling of f is matched to the same function. If no
+k is found, f(x) and f(4 x) may remain different, and the result carries a caveat. In a gated function, k scales the
+gate. A learnable function is matched at its initial coefficients.
 
 Shapes: R rows of F inputs.
 """
@@ -26,52 +27,53 @@ from torch.nn import functional as F
 
 from actbench.activations.base import UNSCALED, Activation, Scale
 
-SAMPLE = 1 << 14  # inputs on which functions are measured
-DIGITS = 4  # of k and c, so that every machine finds the same
-NEGLIGIBLE = 0.02  # a function whose k and c are both this near to 1 stays as it is written
-INPUT_SCALES = [2 ** (half / 2) for half in range(-16, 17)]  # k is looked for between 1/256 and 256
-LARGE_INPUT_SCALE = 20  # a cap that takes a larger k to reach was hardly meant as part of the shape
-# A smaller k leaves f(0) as it is. Beyond this share of the outputs' mean square, c would match that constant
-# instead of the part that varies, and the function would lose by it. The formulas of learned functions are like that.
+SAMPLE = 1 << 14  # number of input values on which functions are measured
+DIGITS = 4  # significant digits of k and c, so that every machine gets the same constants
+NEGLIGIBLE = 0.02  # a function stays unscaled if k and c are both this close to 1
+INPUT_SCALES = [2 ** (half / 2) for half in range(-16, 17)]  # the search grid for k, from 1/256 to 256
+LARGE_INPUT_SCALE = 20  # a clamp that only a larger k reaches is probably a safeguard, not part of the shape
+# Reducing k does not reduce f(0). If the outputs' mean makes up more than this fraction of their mean square, c would
+# match that constant instead of the part that varies, which would hurt the function. This happens with formulas that
+# were fitted to learned functions.
 MOSTLY_CONSTANT = 0.75
 BISECTIONS = 24
-# On larger inputs GELU is less like a line than ReLU is, and most functions never get that far.
+# On inputs with a larger standard deviation, GELU is more nonlinear than ReLU, and most functions cannot match that.
 MAX_STD = 0.8
-PROPORTIONAL = 1e-6  # outputs are proportional if a line through them leaves less than this share of their variance
-EQUAL = 2e-3  # the relative difference up to which two functions are the same
+PROPORTIONAL = 1e-6  # outputs count as proportional if a linear fit leaves less than this fraction of their variance
+EQUAL = 2e-3  # the largest relative difference at which two functions count as the same
 
-NO_INPUT_SCALE = "no input scale makes it as nonlinear as GELU, so only the size of its outputs is matched"
-DISTANT_BEND = "an input scale would only bring a distant clamp or bend into reach, so only its outputs are matched"
-LEAVES_CONSTANT = "an input scale would leave little but its constant f(0), so only its outputs are matched"
-LARGE_INPUTS = "matching makes its inputs far larger, so a clamp that is meant as a guard may now shape the function"
-NO_OUTPUT_SCALE = "its first outputs are zero or not finite, so its scale is not matched"
-OWN_FORWARD = "it has its own `forward`, so its scale is not matched (write `compute` alone)"
+NO_INPUT_SCALE = "no input scale makes it as nonlinear as GELU, so only its output scale is matched"
+DISTANT_BEND = "scaling its input would only reach a distant clamp or bend, so only its output scale is matched"
+LEAVES_CONSTANT = "scaling its input would leave it almost constant at f(0), so only its output scale is matched"
+LARGE_INPUTS = "scale matching makes its inputs far larger, so a clamp meant as a safeguard may now shape the function"
+NO_OUTPUT_SCALE = "its outputs at initialisation are zero or not finite, so its scale is not matched"
+OWN_FORWARD = "it overrides `forward`, so its scale is not matched (define only `compute`)"
 
 
 class Match(NamedTuple):
-    """The constants that bring an activation to GELU's scale. `caveat` says where the rule does not apply."""
+    """The constants that match an activation's scale to GELU's. `caveat` says why, if matching is incomplete."""
 
     scale: Scale
     caveat: str = ""
 
 
-OF_BLOCK = Match(UNSCALED, "a whole block has no scale to match, so it is trained as written")
+OF_BLOCK = Match(UNSCALED, "a custom feed-forward block has no scale to match, so it is trained unscaled")
 
 
 @torch.no_grad()
 def match(activation: Activation, width: int, std: float) -> Match:
-    """Matches an activation of that `width` to GELU, for normal inputs with the standard deviation `std`."""
+    """Finds the constants that match the activation to GELU, on normal inputs with standard deviation `std`."""
     if type(activation).forward is not Activation.forward:
         return Match(UNSCALED, OWN_FORWARD)
     gate, value = _normal_inputs(width)
     function = activation.eval()._with_unit_value
     x = min(std, MAX_STD) * gate
-    ignores_k = _unexplained(function(4 * x), function(16 * x)) < PROPORTIONAL  # as ReLU and PolyNorm do
+    ignores_k = _unexplained_variance(function(4 * x), function(16 * x)) < PROPORTIONAL  # true for ReLU and PolyNorm
     # A normalisation would seem to depend on k where the inputs are as small as its epsilon.
     k = None if ignores_k and activation.whole_row else _input_scale(function, x)
     caveat = NO_INPUT_SCALE if k is None and not ignores_k else ""
     k = k or 1.0
-    if k > 1 and _is_bent_without_a_scale(function, x):
+    if k > 1 and _is_nonlinear_and_scale_free(function, x):
         k, caveat = 1.0, DISTANT_BEND
     elif k < 1 and not activation.gated and _constant_share(function(k * x)) > MOSTLY_CONSTANT:
         k, caveat = 1.0, LEAVES_CONSTANT
@@ -91,46 +93,48 @@ def match(activation: Activation, width: int, std: float) -> Match:
 def are_same_function(first: Activation, second: Activation, width: int) -> bool:
     """Whether two activations have the same values and gradients, on small and on large inputs.
 
-    False if one of them learns or draws random numbers: equal values at the start say nothing of training then.
+    False if either has parameters or other state, or draws random numbers: equal values at initialisation then say
+    nothing about training.
     """
     if first.gated != second.gated:
         return False
     if any(activation.train().draws or activation.state_dict() for activation in (first, second)):
         return False
     for std in (0.1, 1.0, 30.0):
-        of_first = _values_and_gradients(first, width, std)
-        of_second = _values_and_gradients(second, width, std)
-        for a, b in zip(of_first, of_second, strict=True):
-            if not _root_mean_square(a - b) <= EQUAL * _root_mean_square(b):  # also for NaN
+        first_results = _values_and_gradients(first, width, std)
+        second_results = _values_and_gradients(second, width, std)
+        for a, b in zip(first_results, second_results, strict=True):
+            if not _root_mean_square(a - b) <= EQUAL * _root_mean_square(b):  # written with `not` to catch NaN
                 return False
     return True
 
 
 def _input_scale(function: Callable[[Tensor], Tensor], x: Tensor) -> float | None:
     """The smallest k at which function(k x) is as nonlinear as GELU(x); None if there is none."""
-    target = _unexplained(x, F.gelu(x))
+    target = _unexplained_variance(x, F.gelu(x))
 
     def excess(k: float) -> float:
-        return _unexplained(x, function(k * x)) - target
+        return _unexplained_variance(x, function(k * x)) - target
 
     excesses = {k: excess(k) for k in INPUT_SCALES}
     for low, high in pairwise(INPUT_SCALES):
-        if excesses[low] * excesses[high] <= 0:  # false for NaN, as of a function that overflows
+        if excesses[low] * excesses[high] <= 0:  # false for NaN, which an overflowing function gives
             return _bisect(excess, low, high)
     return None
 
 
-def _is_bent_without_a_scale(function: Callable[[Tensor], Tensor], x: Tensor) -> bool:
-    """Whether the function is nonlinear on these inputs, and has the same shape on smaller ones, as ReLU6 has.
+def _is_nonlinear_and_scale_free(function: Callable[[Tensor], Tensor], x: Tensor) -> bool:
+    """Whether the function is nonlinear on these inputs, and keeps its shape on smaller ones. ReLU6 is an example.
 
-    A function that is a line there, as a hard tanh may be, has no other shape than its distant bends.
+    A function that is linear on these inputs, as a hard tanh may be, does not count: its distant bends are its only
+    nonlinearity.
     """
-    is_bent = _unexplained(x, function(x)) > 100 * PROPORTIONAL
-    return is_bent and _unexplained(function(x / 4), function(x)) < PROPORTIONAL
+    is_nonlinear = _unexplained_variance(x, function(x)) > 100 * PROPORTIONAL
+    return is_nonlinear and _unexplained_variance(function(x / 4), function(x)) < PROPORTIONAL
 
 
 def _constant_share(outputs: Tensor) -> float:
-    """The share of their mean square that is due to their mean."""
+    """Returns the fraction of the outputs' mean square that is due to their mean."""
     return (outputs.mean().square() / outputs.square().mean()).item()
 
 
@@ -150,14 +154,14 @@ def _bisect(function: Callable[[float], float], low: float, high: float) -> floa
     return low
 
 
-def _unexplained(x: Tensor, y: Tensor) -> float:
-    """The share of y's variance that no line in x explains; NaN if one of them is constant or not finite."""
+def _unexplained_variance(x: Tensor, y: Tensor) -> float:
+    """Returns 1 - R² of a linear fit of y on x. NaN if x or y is constant or not finite."""
     correlation = torch.corrcoef(torch.stack([x.flatten(), y.flatten()]).double())[0, 1]
     return 1 - correlation.item() ** 2
 
 
 def _normal_inputs(width: int) -> tuple[Tensor, Tensor]:
-    """Two independent standard normal samples (R, F). Sobol's points cover the distribution evenly, without a seed."""
+    """Returns two independent standard normal samples (R, F). Sobol points give even coverage, and need no seed."""
     rows = math.ceil(SAMPLE / width)
     points = torch.quasirandom.SobolEngine(2).draw(rows * width, dtype=torch.float64)
     normal = torch.special.ndtri(points + 0.25 / len(points))  # the first point is 0, which would give minus infinity

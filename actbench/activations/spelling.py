@@ -1,4 +1,4 @@
-"""Tells what a user means by a text that is no known name: a name in another spelling, or a formula."""
+"""Recognises what a user meant by an unknown activation name: another spelling of a known name, or a formula."""
 
 import functools
 import re
@@ -15,21 +15,21 @@ _CALL_ON_VARIABLE = re.compile(r"\b[a-zA-Z]\.\w+\(\)|\([A-Z]\)")  # "x.sigmoid()
 _OPERATOR = re.compile(r"[*+^·×]| [-/] ")
 
 
-@functools.lru_cache  # a study asks for every layer of every run
+@functools.lru_cache  # called for every layer of every run of a study
 def folded(name: str) -> str:
-    """What all spellings of a name share: "polynorm" for poly_norm, PolyNorm and Poly-Norm, and "relu2" for ReLU²."""
+    """Normalises a name's spelling: "polynorm" for poly_norm, PolyNorm and Poly-Norm, and "relu2" for ReLU²."""
     letters = unicodedata.normalize("NFKC", name).lower().replace("β", "beta")
     return re.sub(r"[ _-]", "", letters)
 
 
 def spelt_as(name: str, known: Collection[str]) -> str:
-    """The one known name that differs from `name` in spelling alone. If there is none, or several, it is `name`."""
+    """Returns the known name that differs from `name` only in spelling, or `name` if there is not exactly one."""
     matches = {other for other in known if folded(other) == folded(name)}
     return matches.pop() if len(matches) == 1 else name
 
 
 def is_formula(text: str) -> bool:
-    """Whether the text is an expression, as "x * sigmoid(x)" is, and neither a file nor a name with options."""
+    """Whether the text is an expression such as "x * sigmoid(x)", rather than a file or a name with options."""
     if ".py" in text or _WORD.fullmatch(text):
         return False
     has_variable = _VARIABLE.search(_OPTIONS.sub("", text)) or _CALL_ON_VARIABLE.search(text)
@@ -38,6 +38,6 @@ def is_formula(text: str) -> bool:
 
 
 def formula_problem(text: str) -> Problem:
-    """What a user is told who has typed a formula in the place of a name."""
+    """Returns the error for a user who typed a formula instead of an activation's name."""
     hint = "write it as a Python function `def f(x)` in a file, say mine.py, and name it mine.py:f"
     return Problem(f"'{text}' is a formula, not an activation's name", hint=hint)

@@ -1,4 +1,4 @@
-"""Checks options against the signature of an activation's constructor, from which a pydantic model is made."""
+"""Validates an activation's options with a pydantic model that is built from its constructor's signature."""
 
 from __future__ import annotations
 
@@ -33,14 +33,15 @@ if TYPE_CHECKING:
 
 STRICT = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # arbitrary types keep the default
 FOR_ACTBENCH: dict[str, Any] = {BLOCK: (bool, False), AS_RELEASED: (bool, False)}
-# Takes the place of a default that actbench may override. An option that repeats such a default is then recorded.
+# Replaces a default that actbench may override, so that an option set to that default is still recorded.
 NOT_GIVEN = "not given"
 
 
 def validate_options(cls: type[Activation], options: Mapping[str, Any]) -> dict[str, Any]:
     """Converts options to the constructor's annotated types. Raises BadInput with one problem per wrong key.
 
-    It is as strict as a recipe: "3" is no integer and `true` is no number, but 3 is a float and a list is a tuple.
+    Validation is as strict as in a recipe: "3" is not an integer and `true` is not a number, but 3 is accepted as a
+    float and a list as a tuple.
     """
     model = options_model(cls, options)
     given = in_layer(options, 0)
@@ -81,7 +82,8 @@ def _problem(key: str, errors: list[Any], model: type[BaseModel]) -> Problem:
 def options_model(cls: type, options: Mapping[str, Any] | None = None) -> type[BaseModel]:
     """Returns a pydantic model of the constructor's arguments, with their types and defaults, but without `width`.
 
-    `options` say whether it is a whole block. Raises BadInput for annotations that cannot be resolved.
+    `options` say whether the class is a whole feed-forward block. Raises BadInput for annotations that cannot be
+    resolved.
     """
     try:
         if is_block(options or {}):
@@ -107,13 +109,13 @@ def _options_model(cls: Any, for_actbench: frozenset[str]) -> type[BaseModel]:
 
 @functools.cache
 def _block_options_model(cls: Any, sizes: frozenset[str]) -> type[BaseModel]:
-    """What the model provides to a block is not required, and nor are the `sizes` that it chooses."""
+    """Builds a block's options model. Arguments that the Transformer provides, and those in `sizes`, are optional."""
     if getattr(cls, "module_class", None) is None:
         hint = "a function will do if it returns the module when it is given sizes alone"
-        raise BadInput(Problem("a block must be a plain nn.Module class, with its own matrices", key=BLOCK, hint=hint))
+        raise BadInput(Problem("a block must be a plain nn.Module class, with its own weights", key=BLOCK, hint=hint))
     try:
         fields = _fields(cls, get_type_hints(cls.__init__, include_extras=True))
-    except NameError:  # it was pasted without the class of its config
+    except NameError:  # the block was copied without its config class
         fields = _fields(cls, {})
     provided = block_arguments(cls, {}, 1, BlockContext())
     for parameter in parameters_of(cls):

@@ -1,13 +1,15 @@
-"""Trains an activation's coefficients in coordinates in which every step moves the function about equally far.
+"""Whitens the optimiser's steps on an activation's coefficients, so that each changes the function about equally.
 
-Adam gives every coefficient the same step, but in a trained BERT a step in RAF's coefficient of x^5 moves the function
-75 times as far as one in its constant. So the optimiser works on u, where coefficients = start + W u:
+Adam takes steps of the same size in every coefficient. But in a trained BERT, a step in RAF's coefficient of x^5
+changes the function 75 times as much as a step in its constant term. So the optimiser works on u instead, where
+coefficients = initial coefficients + W u:
 
     W = D^-1 (C + DAMPING I)^(-1/2)
 
-J is the Jacobian of the function by its K coefficients on a sample of its inputs, D the root mean square of J's
-columns, and C the Gram matrix of J D^-1 over the sample's size. The module keeps the formula's own coefficients, and u
-is never stored. The coefficients are a group of an ordinary AdamW, with W as its "whitening", which `state_dict` saves:
+J is the Jacobian of the function with respect to its K coefficients on a sample of its inputs. D is the root mean
+square of J's columns, and C is the Gram matrix of J D^-1 divided by the sample size. The module keeps the formula's own
+coefficients, and u is never stored. The coefficients form a parameter group of an ordinary AdamW. The group holds W
+under the key "whitening", so `state_dict` saves it:
 
     whiten_gradients(optimizer)
     with whitened_step(optimizer):
@@ -24,19 +26,20 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-WHITENING = "whitening"  # the key of W in a group of parameters
-MAX_COEFFICIENTS = 32  # per set; the PROBES cannot estimate a larger matrix
+WHITENING = "whitening"  # the key of W in a parameter group
+MAX_COEFFICIENTS = 32  # per set; PROBES backward passes are too few to estimate a larger matrix
 PROBES = 128  # backward passes, each through a part of the sample
-SAMPLE = 2**20  # input values at most; enough to include a trained model's rare outliers
-# Limits how far a direction is stretched in which the coefficients' effects cancel. They stop cancelling at a kink, and
-# a RAF fitted to GELU starts on two (|b_1| and |b_3| at zero): with 0.01, a step moved it up to ten times too far.
+SAMPLE = 2**20  # the maximum number of input values; enough to include a trained model's rare outliers
+# Limits how much W stretches a direction in which the coefficients' effects cancel. They stop cancelling at a kink, and
+# a RAF fitted to GELU is initialised on two kinks (|b_1| and |b_3| at zero). With a damping of 0.01, a step changed it
+# up to ten times too much.
 DAMPING = 0.1
 MIN_EFFECT = 0.1  # the floor of D, for a coefficient that has no effect yet
 
 
 @contextmanager
 def recorded_inputs(activations: Mapping[str, nn.Module]) -> Iterator[dict[str, list[Tensor]]]:
-    """Yields a dict that fills with a sample (R, F) of each input of each activation, from its first call."""
+    """Records each activation's inputs at its first call. Yields a dict from its name to a sample (R, F) per input."""
     samples: dict[str, list[Tensor]] = {}
 
     def keep(name: str, activation: nn.Module, inputs: tuple[Tensor, ...]) -> None:
@@ -55,10 +58,11 @@ def recorded_inputs(activations: Mapping[str, nn.Module]) -> Iterator[dict[str, 
 
 @torch.enable_grad()
 def whitening_matrix(activation: nn.Module, coefficients: Sequence[Tensor], inputs: Sequence[Tensor]) -> Tensor | None:
-    """W (K, K) for the activation's trainable `coefficients`, in their order, on a sample (R, F) of each of its inputs.
+    """Returns W (K, K) for the trainable `coefficients`, in their order, given a sample (R, F) of each input.
 
-    None if a set has more than MAX_COEFFICIENTS, or no finite gradient. J'J is estimated as the mean of
-    (J'v)(J'v)' over random signs v. That takes only ordinary backward passes, so any module that trains will do.
+    Returns None if a set has more than MAX_COEFFICIENTS, or if the gradient is missing or not finite. J'J is estimated
+    as the mean of (J'v)(J'v)' over random sign vectors v. This needs only ordinary backward passes, so it works for any
+    trainable module.
     """
     n_rows, width = inputs[0].shape
     n_sets = _count_sets(activation, coefficients, width)
@@ -89,7 +93,7 @@ def whitening_matrix(activation: nn.Module, coefficients: Sequence[Tensor], inpu
 
 @torch.no_grad()
 def whiten_gradients(optimizer: torch.optim.Optimizer) -> None:
-    """Turns the gradients by the coefficients of each whitened group into those by u."""
+    """Converts each whitened group's gradients with respect to the coefficients to gradients with respect to u."""
     for group in _whitened_groups(optimizer):
         for coefficient in group["params"]:
             if coefficient.grad is None:
@@ -101,7 +105,8 @@ def whiten_gradients(optimizer: torch.optim.Optimizer) -> None:
 def whitened_step(optimizer: torch.optim.Optimizer) -> Iterator[None]:
     """Makes the `optimizer.step()` inside it a step in u. Weight decay still shrinks the coefficients themselves.
 
-    Inside, the coefficients are zero, so that the optimiser leaves exactly its step in them. So give it no closure.
+    Inside the block the coefficients are set to zero, so that after the step they hold exactly the update. For that
+    reason, do not pass a closure to `step`.
     """
     groups = _whitened_groups(optimizer)
     before = {}
@@ -121,13 +126,13 @@ def whitened_step(optimizer: torch.optim.Optimizer) -> Iterator[None]:
 
 
 def _whitened_groups(optimizer: torch.optim.Optimizer) -> list[dict[str, Any]]:
-    """The groups that have a W, and a gradient in this step."""
+    """Returns the parameter groups that have a whitening matrix and received a gradient in this step."""
     groups = [group for group in optimizer.param_groups if group.get(WHITENING) is not None]
     return [group for group in groups if any(coefficient.grad is not None for coefficient in group["params"])]
 
 
 def _count_sets(activation: nn.Module, coefficients: Sequence[Tensor], width: int) -> int:
-    """G, if the first axis of every parameter is that of the channels or of their groups; else 1."""
+    """Returns the number of sets G if every parameter's first axis runs over channels or channel groups, else 1."""
     declared = [getattr(part, "sets", None) for part in activation.modules()]
     for n_sets in (*declared, width):
         if isinstance(n_sets, int) and all(coefficient.shape[:1] == (n_sets,) for coefficient in coefficients):
@@ -136,7 +141,7 @@ def _count_sets(activation: nn.Module, coefficients: Sequence[Tensor], width: in
 
 
 def _joined(tensors: Sequence[Tensor], n_sets: int) -> Tensor:
-    """A tensor for each parameter -> (G, K)."""
+    """Concatenates one tensor per parameter into a matrix (G, K)."""
     return torch.cat([tensor.reshape(n_sets, -1) for tensor in tensors], dim=1)
 
 

@@ -64,7 +64,7 @@ def test_wrong_parentheses_are_a_problem_of_the_name():
 
 
 def test_a_class_is_found_without_options(write):
-    assert "the name stands alone" in refusal(get, f"{write('def f(x, p=2): return x**p', 'mine.py')}:f(p=3)")
+    assert "give only the name here" in refusal(get, f"{write('def f(x, p=2): return x**p', 'mine.py')}:f(p=3)")
 
 
 @pytest.mark.parametrize("outer", ["glu", "polycom"])

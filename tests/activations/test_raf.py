@@ -125,7 +125,7 @@ def test_a_coefficient_file_that_does_not_fit_is_refused(write):
     for options, message in (
         ({"init": "c.json"}, "name one as c.json:MODEL (known: cola, squad)"),
         ({"init": "c.json:cala"}, "c.json has no model 'cala' (did you mean 'cola'?)"),
-        ({"init": "c.json:cola"}, "these options are for 3 slots"),
+        ({"init": "c.json:cola"}, "these options are for 3 layers"),
         ({"init": "c.json:squad", "version": "B"}, "version: B contradicts the coefficient file, which has A"),
     ):
         assert message in refusal(create, "raf", **options)

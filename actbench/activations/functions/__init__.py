@@ -1,1 +1,1 @@
-"""The built-in activations, a file for each family."""
+"""The built-in activations, one file per family."""

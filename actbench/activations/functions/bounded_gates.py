@@ -1,4 +1,4 @@
-"""Bounded gates: SwiGLU grows with the square of its input, and these keep its outliers within low precision."""
+"""Bounded gates: SwiGLU grows quadratically, and these variants keep its outliers small enough for low precision."""
 
 import torch
 from pydantic import PositiveFloat
@@ -13,8 +13,8 @@ from actbench.activations.registry import register
 class BoundedSwiGLU(Activation):
     """The SwiGLU of DeepSeek-V4 and GLM-5.3-Flash: `limit` clamps the gate from above, and the value on both sides.
 
-    Step 3.7 clamps the gate after its SiLU, and only in two late layers: `after_silu` with a `limit` of 7 in routed
-    experts, and 16 in shared ones.
+    The model Step 3.7 clamps the gate after its SiLU, and only in two late layers. That corresponds to `after_silu`,
+    with a `limit` of 7 in routed experts and 16 in shared experts.
     """
 
     spelling = "bounded SwiGLU"
@@ -58,7 +58,7 @@ def _soft_cap(x: Tensor, cap: float) -> Tensor:
 class SSSGLU(Activation):
     """The gate of Apertus 2: a shifted softsign, between −0.5 and 1.5. The value has no bound.
 
-    Some revisions of Apertus' training code have another shift.
+    Some revisions of Apertus' training code use a different shift.
     """
 
     spelling = "SSSGLU"

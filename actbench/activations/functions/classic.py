@@ -1,4 +1,4 @@
-"""Fixed element-wise functions. torch's own kernels for these compute in fp32 inside, whatever the dtype."""
+"""Fixed element-wise functions. torch's kernels for them compute in fp32 internally, whatever the input's dtype."""
 
 from typing import Literal
 
@@ -78,7 +78,7 @@ class LeakyReLU2(Activation):
 
 @register("gelu")
 class GELU(Activation):
-    """x times the normal distribution function at x: exact, or by its tanh approximation (GPT-2's)."""
+    """x times the standard normal CDF at x, computed exactly or with GPT-2's tanh approximation."""
 
     spelling = "GELU"
     formula = r"x \Phi(x)"

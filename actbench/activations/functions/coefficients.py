@@ -1,8 +1,8 @@
-"""Files of rational coefficients, and how a recipe names one: FILE or FILE:MODEL.
+"""Reads files of rational functions' coefficients. A recipe refers to one as FILE or FILE:MODEL.
 
 A file is JSON: {"about": text, "version": "A", "models": {MODEL: [{"num": [a_0..a_m], "den": [b_1..b_n]}, ...]}}. The
-version defaults to A; in C, "den" begins with b_0. A single entry applies to all slots; otherwise there is one per
-layer, in order, optionally followed by one for the pooler.
+version defaults to A; in version C, "den" begins with b_0. A single entry applies to every activation site. Otherwise
+there is one entry per layer, in order, optionally followed by one for the pooler.
 """
 
 import re
@@ -32,7 +32,7 @@ class _File(BaseModel):
 
 @dataclass(frozen=True)
 class Entry:
-    """One slot's rational function: a_0..a_m, and b_1..b_n or, in version C, b_0..b_n."""
+    """One layer's rational function: a_0..a_m, and b_1..b_n or, in version C, b_0..b_n."""
 
     version: Version
     numerator: list[float]
@@ -40,7 +40,7 @@ class Entry:
 
     @property
     def degrees(self) -> tuple[int, int]:
-        """(m, n)."""
+        """The degrees (m, n) of the numerator and the denominator."""
         return len(self.numerator) - 1, len(self.denominator) - (self.version == "C")
 
 
@@ -82,7 +82,7 @@ def read(reference: str) -> tuple[str, list[Entry]]:
 
 
 def matching(reference: str) -> list[str]:
-    """Expands FILE.json:PATTERN to one reference per matching model, in file order; without a * it is unchanged.
+    """Expands FILE.json:PATTERN to one reference per matching model, in file order. Without a *, nothing is expanded.
 
     Raises ValueError for a missing or damaged file, and where no model matches.
     """

@@ -28,21 +28,21 @@ MAX_DEGREE = 16
 C_OFFSET = 0.1  # version C's denominator never falls below it
 POINTS = 12001  # evenly spaced points at which errors are measured
 SAMPLES = 801  # points used by the least-squares fit
-OUTSIDE = np.geomspace(1, 1e5, 401)  # where the denominator is checked on either side, in units of the interval
-MAX_DIP = 0.01  # the relative drop tolerated there; the denominator should grow
-# The denominator's least value, and its least slope outside, when it is scaled to a largest coefficient of 1.
+OUTSIDE = np.geomspace(1, 1e5, 401)  # points outside the interval at which Q is checked, in units of the interval
+MAX_DIP = 0.01  # the largest relative drop of Q that is tolerated at those points; Q should grow there
+# Lower bounds on the denominator Q, and on its slope outside the interval, once its largest coefficient is scaled to 1.
 MIN_VALUE = 5e-4
 MIN_SLOPE = 1e-6
 
 
 @dataclass(frozen=True)
 class Fit:
-    """Coefficients a_0..a_m and b_1..b_n (version C: b_0..b_n), and how far they are from the function."""
+    """Fitted coefficients a_0..a_m and b_1..b_n (version C: b_0..b_n), and the errors of the fit."""
 
     numerator: tuple[float, ...]
     denominator: tuple[float, ...]
     max_error: float
-    at: float  # where in the interval the largest error is
+    at: float  # the x at which the error is largest
     rms_error: float
 
 
@@ -91,7 +91,7 @@ def fit(
     values: Array = np.asarray(target(x), dtype=np.float64)
     if not np.isfinite(values).all():
         raise ValueError(f"the function is not finite at x = {x[~np.isfinite(values)][0]:g}")
-    # The fit is made in units of these, in which x and the values lie in [-1, 1].
+    # Fit in normalised units, in which x and the values lie in [-1, 1].
     width = max(abs(low), abs(high))
     height = np.abs(values).max() or 1.0
     points = x / width
@@ -125,7 +125,7 @@ def fit(
 
 
 def _grows_outside(version: Version, b: Array) -> bool:
-    """Whether Q never falls by more than MAX_DIP on the way out, to the left or to the right."""
+    """Whether the denominator Q never drops by more than MAX_DIP as x moves away from the interval, on either side."""
     for side in (-1, 1):
         q = _denominator(version, b, side * OUTSIDE)
         highest_so_far = np.maximum.accumulate(q)
@@ -135,7 +135,7 @@ def _grows_outside(version: Version, b: Array) -> bool:
 
 
 def _denominator(version: Version, b: Array, x: Array) -> Array:
-    """Q at x (N,); version D without its noise."""
+    """Evaluates the denominator Q at x (N,). Version D's noise is left out."""
     if version == "A":
         return polyval(np.abs(x), np.r_[1.0, np.abs(b)])
     if version == "C":
@@ -145,10 +145,11 @@ def _denominator(version: Version, b: Array, x: Array) -> Array:
 
 
 def _forms(version: Version, n: int) -> list[tuple[Form, int]]:
-    """The ways to write a version's denominator as 1 + sum_j b_j z_j(x), without an absolute value; and their degrees.
+    """Lists the ways to write a version's denominator as 1 + sum_j b_j z_j(x), each with its degree.
 
-    "terms": z_j = |x|^j and b_j >= 0. "sum": z_j = x^j and the sum is >= 0. "odd sum": z_j = sign(x) x^j and the sum is
-    >= 0. "positive": z_j = x^j and Q > 0. To grow on both sides, n must be odd for "odd sum" and even for the last two.
+    These forms have no absolute value around the coefficients. "terms": z_j = |x|^j and b_j >= 0. "sum": z_j = x^j and
+    the sum is >= 0. "odd sum": z_j = sign(x) x^j and the sum is >= 0. "positive": z_j = x^j and Q > 0. For Q to grow on
+    both sides, the degree must be odd for "odd sum", and even for "sum" and "positive".
     """
     if version == "A":
         return [("terms", n)]
@@ -171,7 +172,7 @@ def _as_version(version: Version, form: Form, n: int, x: Array, a: Array, b: Arr
 
 
 def _powers(form: Form, n: int, x: Array) -> Array:
-    """1 and the z_j at x: (N,) -> (N, 1 + n)."""
+    """Evaluates the basis functions 1, z_1, ..., z_n of `_forms` at x: (N,) -> (N, 1 + n)."""
     powers = np.vander(np.abs(x) if form == "terms" else x, n + 1, increasing=True)
     if form == "odd sum":
         powers[:, 1:] *= np.sign(x)[:, None]
@@ -196,7 +197,7 @@ def _constraints(form: Form, n: int, x: Array) -> tuple[Array, Array]:
 def _best_fit(form: Form, m: int, n: int, target: Function, dense: Array) -> tuple[Array, Array]:
     """The a_0..a_m and b_1..b_n that minimise the maximum error at the sorted points `dense` (N,).
 
-    It starts with 301 points; some are added where the error between them is larger.
+    The fit starts on 301 points, and adds points wherever the error between them is larger than on them.
     """
     low = dense[0]
     high = dense[-1]
@@ -219,8 +220,8 @@ def _best_fit(form: Form, m: int, n: int, target: Function, dense: Array) -> tup
 def _minimax_fit(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Array, Array, float]:
     """Refines (a, b) to the minimax fit at the points x. Also returns its maximum error.
 
-    Each step looks for the P and Q with the largest reduction w of |y Q - P| - (error so far) Q, relative to the Q so
-    far; Q is scaled so that its largest coefficient is at most one.
+    Each step finds the P and Q that give the largest reduction w of |y Q - P| - (current error) Q, relative to the
+    current Q. Q is scaled so that its largest coefficient is at most one.
     """
     from scipy.optimize import linprog
 

@@ -120,9 +120,10 @@ class ClampedSwiGLU(Activation):
 
 @register("glu")
 class GLU(_Gated):
-    """A value gated by any activation of one input: the sigmoid of the first GLU, or a learnable one.
+    """A value gated by any single-input activation: the original GLU's sigmoid by default, or a learnable function.
 
-    `inner` is its name and `inner_options` its options. Raises ValueError when there is no such activation.
+    `inner` is that activation's name, and `inner_options` its options. Raises ValueError if there is no such
+    activation.
     """
 
     spelling = "GLU"
@@ -161,7 +162,7 @@ class PolyNormGLU(PolyNorm):
 
 
 class GateOf(Activation):
-    """A gated activation as a function of its gate alone, for a block that multiplies by the value itself."""
+    """Wraps a gated activation as a function of its gate alone, for a block that does the multiplication itself."""
 
     inner: Activation
 
@@ -177,9 +178,9 @@ class GateOf(Activation):
 
 @torch.no_grad()
 def is_product(gated: Activation) -> bool:
-    """Whether f(g, v) = f(g, 1) v, on small and on large inputs. It changes the activation's coefficients."""
+    """Whether f(g, v) = f(g, 1) v, on small and on large inputs. Modifies the activation's coefficients in place."""
     with seeded():
-        for parameter in gated.parameters():  # a term may start at zero
+        for parameter in gated.parameters():  # perturbed, because a term may be initialised to zero
             parameter.add_(0.1 * torch.rand_like(parameter))
         sizes = torch.logspace(-1, 3, 16)[:, None]
         gate, value = sizes * torch.randn(2, len(sizes), gated.block_width or 1)

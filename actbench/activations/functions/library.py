@@ -1,7 +1,7 @@
-"""The names that torch.nn and transformers have for activations. They are accepted, but the catalogue omits them.
+"""The activation names of torch.nn and transformers. actbench accepts them, but its catalogue omits them.
 
-torch's modules are used as they are, with their options. transformers' few formulas are written out, since importing it
-takes seconds; a test compares them with its ACT2FN.
+torch's modules are used unchanged, with their options. The few formulas of transformers are reimplemented here, because
+importing it takes seconds. A test compares them with its ACT2FN.
 """
 
 import functools
@@ -29,7 +29,7 @@ def _tanh_gelu(x: Tensor) -> Tensor:
 
 
 def _exact_gelu(x: Tensor) -> Tensor:
-    """x times the normal distribution function at x."""
+    """x times the standard normal CDF at x."""
     return F.gelu(x)
 
 
@@ -44,7 +44,7 @@ def _quick_gelu(x: Tensor) -> Tensor:
 
 
 def _laplace(x: Tensor) -> Tensor:
-    """A normal distribution function that resembles the square of ReLU near zero."""
+    """A normal CDF that resembles the square of ReLU near zero."""
     return 0.5 * (1 + torch.erf((x - LAPLACE_MEAN) / (LAPLACE_STD * math.sqrt(2))))
 
 
@@ -53,7 +53,7 @@ def _sqrt_softplus(x: Tensor) -> Tensor:
     return F.softplus(x).sqrt()
 
 
-TRANSFORMERS: dict[str, Callable[..., Any]] = {  # those that are neither built in nor torch's
+TRANSFORMERS: dict[str, Callable[..., Any]] = {  # only names that are neither built in nor torch's
     "gelu_10": _clipped_gelu,
     "gelu_accurate": _tanh_gelu,
     "gelu_fast": _tanh_gelu,
@@ -70,12 +70,12 @@ TRANSFORMERS: dict[str, Callable[..., Any]] = {  # those that are neither built 
 
 
 def names() -> list[str]:
-    """The names, in lower case."""
+    """Returns all accepted names, in lower case."""
     return [*TORCH.lower().split(), *TRANSFORMERS]
 
 
 def find(name: str) -> type[Activation] | None:
-    """The activation of this name, whatever its case and underscores: LogSigmoid, logsigmoid or log_sigmoid."""
+    """Looks up a name, ignoring case and underscores (LogSigmoid, logsigmoid, log_sigmoid). None if it is unknown."""
     original = _by_folded_name().get(_folded(name))
     return None if original is None else as_activation(original, name)
 

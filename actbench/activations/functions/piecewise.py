@@ -15,7 +15,10 @@ from actbench.activations.registry import register
 
 @register("prelu")
 class PReLU(ElementwiseActivation):
-    """A leaky ReLU whose slope is learned, from 1/4; weight decay would pull it towards ReLU, the paper uses none."""
+    """A leaky ReLU with a learnable slope, initialised to 1/4.
+
+    As in the paper, the slope has no weight decay, which would pull the function towards ReLU.
+    """
 
     spelling = "PReLU"
     formula = r"\max(0, x) + s \min(0, x)"
@@ -35,11 +38,12 @@ class PReLU(ElementwiseActivation):
 
 @register("srelu")
 class SReLU(ElementwiseActivation):
-    """The identity between two thresholds t_l < t_r, lines of the slopes a_l and a_r beyond them.
+    """The identity between two thresholds t_l < t_r, and linear with slopes a_l and a_r beyond them.
 
-    It starts as a leaky ReLU, t_l = 0, a_l = 0.2, t_r = 1, a_r = 1, as in the paper, which freezes it for some epochs;
-    the values are ours. Some inputs exceed 1, so a_r learns from the first step and t_r, whose gradient is proportional
-    to 1 - a_r, from the second. If the thresholds cross, both terms apply between them.
+    It is initialised as a leaky ReLU, as in the paper, which also freezes it for some epochs. The initial values are
+    our choice: t_l = 0, a_l = 0.2, t_r = 1, a_r = 1. Some inputs exceed 1, so a_r gets a gradient from the first step.
+    The gradient of t_r is proportional to 1 - a_r, so t_r moves from the second step. If the thresholds cross, both
+    terms apply between them.
     """
 
     spelling = "SReLU"
@@ -64,11 +68,11 @@ class SReLU(ElementwiseActivation):
 
 @register("apl")
 class APL(ElementwiseActivation):
-    """ReLU and a sum of hinges below b_s with slopes a_s, all learned.
+    """ReLU plus a sum of hinge functions, with learnable positions b_s and slopes a_s.
 
-    The slopes start at 0, which gives ReLU; we space the hinges evenly on [-1, 1] to break symmetry. A hinge's gradient
-    is proportional to its slope, so it learns from the second step. The paper puts an L2 penalty of 0.001 on the
-    coefficients; here that is their default weight decay.
+    The slopes are initialised to 0, which gives ReLU. We space the positions evenly on [-1, 1] to break symmetry. A
+    position's gradient is proportional to its slope, so it moves from the second step. The paper puts an L2 penalty of
+    0.001 on the coefficients; here that is their default weight decay.
     """
 
     spelling = "APL"
@@ -101,11 +105,11 @@ Networks, ICLR workshop, arXiv 1412.6830"
 
 @register("splash")
 class Splash(ElementwiseActivation):
-    """Hinges at fixed places, symmetric about zero, with a learned change of slope at each; it starts as ReLU.
+    """Hinges at fixed positions, symmetric about zero, with a learnable change of slope at each. Initialised as ReLU.
 
-    `hinges` are the positions b_s >= 0, ascending from 0. The default, mirrored, has the paper's number of hinges,
-    S = 7; the paper may place them elsewhere. They suit unit-variance inputs; `activations hinges` derives them from
-    data. Raises ValueError for hinges that do not ascend from 0.
+    `hinges` are the positions b_s >= 0, ascending from 0. Mirrored about zero, the defaults give the paper's number of
+    hinges, S = 7, although the paper may place them elsewhere. They suit unit-variance inputs; `activations hinges`
+    derives positions from data. Raises ValueError for hinges that do not ascend from 0.
     """
 
     spelling = "SPLASH"
@@ -138,8 +142,8 @@ Adversarial Robustness, Neural Networks 140, arXiv 2006.08947"
 def hinges_from(inputs: Tensor, count: int) -> list[float]:
     """Positions for `count` Splash hinges: 0, then evenly spaced quantiles of |inputs|.
 
-    `inputs` (R, F) are what an activation receives. Returns ascending floats, the first 0.0. Raises ValueError when
-    an input is not finite or there are too few different ones.
+    `inputs` (R, F) are an activation's inputs. Returns ascending floats, starting at 0.0. Raises ValueError if an input
+    is not finite, or if there are too few distinct magnitudes.
     """
     magnitudes = inputs.detach().double().abs().flatten().sort().values
     if not torch.isfinite(magnitudes).all():

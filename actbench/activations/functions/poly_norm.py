@@ -2,8 +2,8 @@
 
     PolyNorm(x) = a_0 + a_1 n(x) + a_2 n(x^2) + a_3 n(x^3),    n(u) = u / sqrt(mean(u^2) + eps)
 
-A row is one token's F hidden units. row_norm.py has n, with its guards against overflow. After the formula come one of
-the paper's ablations, and a faster form for a CPU without a compiler.
+A row is one token's F hidden units. row_norm.py implements n, with guards against overflow. This file also has one of
+the paper's ablations, and a faster implementation for eager mode on a CPU.
 """
 
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ def polynomial_of_norms(x: Tensor, coefficients: Sequence[Tensor], n: RowNorm) -
     gets an ordinary polynomial, whose coefficients are a_i s_i.
     """
     a_0, *a = coefficients
-    x, s = n.scales_of_powers(x, len(a))  # x comes back scaled down only if its powers could overflow
+    x, s = n.scales_of_powers(x, len(a))  # x is rescaled only if its powers could overflow
     return horner([a_0, *(a_i * s_i for a_i, s_i in zip(a, s, strict=True))], x)
 
 
@@ -95,9 +95,10 @@ class PolyReLUNorm(PolyNorm):
 
 @dataclass
 class _EagerPolyNorm(EagerForm):
-    """PolyNorm by hand. On one core of a Xeon, it makes a training step of femto/gpt 1.15 times as fast.
+    """PolyNorm with hand-written passes. On one Xeon core, a training step of femto/gpt is 1.15 times as fast.
 
-    In each row it is a polynomial with the coefficients a_i s_i. What belongs to a power and a row is (r, ..., 1).
+    Within a row, PolyNorm is a polynomial with coefficients a_i s_i. Tensors with one value per power and row have the
+    shape (r, ..., 1).
     """
 
     activation: PolyNorm
@@ -118,17 +119,17 @@ class _EagerPolyNorm(EagerForm):
     def backward(self, grad: Tensor, *saved: Tensor) -> tuple[Tensor, ...]:
         x, weight, _, scales, row_weights = saved
         scratch = grad * x
-        by_row_weights = power_sums(scratch, x, len(weight), by_row=True)
-        by_weight = by_row_weights.mul_(scales)  # each row's part of the gradient by a_i
+        grad_row_weights = power_sums(scratch, x, len(weight), by_row=True)
+        grad_weight = grad_row_weights.mul_(scales)  # each row's contribution to the gradient of a_i
 
         powers = x.new_tensor(range(1, len(weight) + 1))
         slopes = row_weights * powers.view(-1, *[1] * x.ndim)
         # x also changes its row's scales: the derivative of s_i is -i s_i^3 x^(2i - 1) / divisor.
-        through_scales = horner_in_place(slopes * by_weight * scales, torch.mul(x, x, out=scratch))
-        by_x = horner_in_place(slopes, x, out=scratch).mul_(grad)
-        by_x.addcmul_(through_scales, x, value=-1 / self._divisor(x))
-        return by_x, by_weight.flatten(1).sum(1), grad.sum()
+        through_scales = horner_in_place(slopes * grad_weight * scales, torch.mul(x, x, out=scratch))
+        grad_x = horner_in_place(slopes, x, out=scratch).mul_(grad)
+        grad_x.addcmul_(through_scales, x, value=-1 / self._divisor(x))
+        return grad_x, grad_weight.flatten(1).sum(1), grad.sum()
 
     def _divisor(self, x: Tensor) -> int:
-        """What a row's sum of squares is divided by."""
+        """Returns the divisor of a row's sum of squares: F for "rms", and 1 for "l2"."""
         return x.shape[-1] if self.activation.norm == "rms" else 1

@@ -2,7 +2,7 @@
 
     PolyReLU(x) = a_0 + a_1 relu(x) + a_2 relu(x)^2 + a_3 relu(x)^3
 
-All start at a_0 = 0 and a_i = 1/r, where the paper takes the order r = 3. PolyNorm is in poly_norm.py.
+All are initialised to a_0 = 0 and a_i = 1/r. The paper uses the order r = 3. PolyNorm is in poly_norm.py.
 """
 
 from typing import Any, ClassVar, Literal
@@ -21,7 +21,7 @@ from actbench.errors import BadInput
 
 
 class _Polynomial(ElementwiseActivation):
-    """The coefficients that all forms share."""
+    """Base class that holds the polynomial's coefficients."""
 
     source = ZHUO
     symbols = SYMBOLS
@@ -52,7 +52,7 @@ class PolyReLU(_Polynomial):
 
 @register("poly_prelu")
 class PolyPReLU(_Polynomial):
-    """A polynomial of a PReLU, whose slope s below zero is learned too, from 1/4; one of PolyCom's ablations."""
+    """A polynomial of a PReLU, whose slope s is learnable too and initialised to 1/4. One of PolyCom's ablations."""
 
     spelling = "PolyPReLU"
     formula = r"a_0 + \sum_{i=1}^{r} a_i (\max(0, x) + s \min(0, x))^i"
@@ -71,11 +71,11 @@ class PolyPReLU(_Polynomial):
 
 @register("polycom")
 class PolyCom(_Polynomial):
-    """The general composition: type I of `kind` 1 takes powers of rho, type II of `kind` 2 takes rho of powers.
+    """The general polynomial composition: type I (`kind` 1) takes powers of rho, type II (`kind` 2) rho of powers.
 
-    rho is the row normalisation if `inner` is "norm", with the options norm ("rms" or "l2") and eps (1e-6); else the
-    activation of that name with the options `inner_options`. a_0 stands alone in both types. Raises ValueError when
-    there is no such activation.
+    If `inner` is "norm", rho is the row normalisation, with the options norm ("rms" or "l2") and eps (1e-6). Otherwise
+    rho is the activation of that name, with the options `inner_options`. In both types, a_0 is a plain bias. Raises
+    ValueError if there is no such activation.
     """
 
     spelling = "PolyCom"

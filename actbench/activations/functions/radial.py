@@ -14,19 +14,19 @@ from actbench.activations.plain_code import Code, number
 from actbench.activations.registry import register
 
 Finite = Annotated[float, Field(ge=-1e6, le=1e6)]
-GROUP = 15  # Gaussians that share two exponentials; more, and their powers would leave fp32's range
-CUTOFF = {torch.float32: 14.5, torch.float64: 38.7}  # spacings from a centre to where exp(-v^2 / 2) is exactly 0
+GROUP = 15  # Gaussians that share two exponentials; with more, their powers would overflow fp32
+CUTOFF = {torch.float32: 14.5, torch.float64: 38.7}  # distance, in grid spacings, at which exp(-v^2 / 2) underflows
 MARGIN = 1.5  # spacings at each end of the grid that the initial fit skips, as no Gaussians lie beyond them
 POINTS = 2001
 
 
 @register("rbf")
 class RBF(ElementwiseActivation):
-    """Gaussians at `count` evenly spaced centres from one end of `range` to the other, as wide as their spacing h.
+    """A weighted sum of `count` Gaussians, evenly spaced over `range`, each as wide as their spacing h.
 
-    Only the weights are learned; the Gaussians' number, centres and width are this package's choice. The weights start
-    as the least-squares fit to `init`, a fixed activation of one input, on `range` less 1.5 spacings at each end.
-    Beyond the centres the function decays to 0, regardless of `init`. Raises ValueError for an empty range or an
+    Only the weights are learnable. The Gaussians' number, centres and width are this package's choice. The weights are
+    initialised by a least-squares fit to `init`, a fixed single-input activation, on `range` minus 1.5 spacings at each
+    end. Beyond the centres the function decays to 0, regardless of `init`. Raises ValueError for an empty range or an
     unsuitable `init`.
     """
 
@@ -51,10 +51,10 @@ class RBF(ElementwiseActivation):
         self.weight = self.coefficient(self._fitted(init, count))
 
     def compute(self, x: Tensor) -> Tensor:
-        """The sum, with two exponentials for up to 15 neighbouring Gaussians instead of one for each.
+        """Computes the sum with two exponentials per group of up to 15 Gaussians, instead of one per Gaussian.
 
         With v = (x - c) / h for the middle centre c, the Gaussian k steps from it is exp(-v^2/2) exp(v)^k exp(-k^2/2).
-        Where exp(-v^2/2) is 0, v is cut off, so that the powers stay finite.
+        Where exp(-v^2/2) is 0, v is clamped, so that the powers stay finite.
         """
         weights = self.terms(self.weight)
         groups = -(-len(weights) // GROUP)

@@ -4,10 +4,10 @@
     RAF(x) = ---- = -------------------------------
              Q(x)   1 + |b_1 x| + ... + |b_4 x^4|
 
-Q is at least 1, so the function has no pole. The ten coefficients start as a fit to GELU.
+Q is at least 1, so the function has no pole. The ten coefficients are initialised by a fit to GELU.
 
-`Rational` is that formula. `RAF` adds what a recipe can choose: the start, other denominators, and what happens far
-from zero. `_EagerRAF` is a faster form for a CPU without a compiler.
+`Rational` implements that formula. `RAF` adds the options of a recipe: the initialisation, other denominators, and the
+behaviour far from zero. `_EagerRAF` is a faster implementation for eager mode on a CPU.
 """
 
 import functools
@@ -32,7 +32,7 @@ from actbench.errors import BadInput
 
 
 class Rational(ElementwiseActivation):
-    """P(x) / Q(x), as RAFT's code computes it. That is "version A" of its denominator."""
+    """P(x) / Q(x) with the denominator of RAFT's code, which is called "version A"."""
 
     numerator: nn.Parameter  # a_0 .. a_m
     denominator: nn.Parameter  # b_1 .. b_n
@@ -44,14 +44,14 @@ class Rational(ElementwiseActivation):
         return self.ratio(a, b, x)
 
     def ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
-        """`b` are |b_1| .. |b_n|. Since |b_j x^j| = |b_j| |x|^j, Q is a polynomial in |x|."""
+        """P(x) / Q(x), where `b` are |b_1| .. |b_n|. Since |b_j x^j| = |b_j| |x|^j, Q is a polynomial in |x|."""
         q: Tensor = horner([1.0, *b], x.abs())  # 1 + |b_1| |x| + |b_2| |x|^2 + ...
         p: Tensor = horner(a, x)  # a_0 + a_1 x + a_2 x^2 + ...
         return p / q
 
 
 def _magnitude(value: Tensor) -> Tensor:
-    """|value|, with the derivative 1 at zero: with torch's, which is 0 there, a b_j of zero would never move."""
+    """|value|, with a derivative of 1 at zero. torch.abs has 0 there, so a b_j of zero would never be updated."""
     return torch.where(value >= 0, value, -value)
 
 
@@ -60,7 +60,7 @@ Finite = Annotated[float, Field(allow_inf_nan=False)]
 DEFAULT_INIT = "gelu"
 PUBLISHED = str(Path(__file__).with_name("published.json"))  # initial values by function, for the default options
 NOISE = 0.1  # version D's coefficients are multiplied by a number from [1 - NOISE, 1 + NOISE]
-CONSTANT_TERMS = {"A": 1.0, "B": 0.0, "D": 0.0, "N": 1.0}  # of `RAF._inner`; B and D add 1 later, C learns its own
+CONSTANT_TERMS = {"A": 1.0, "B": 0.0, "D": 0.0, "N": 1.0}  # for `RAF._inner`; B and D add 1 later, and C learns b_0
 SAFE_DEGREE = 7  # up to this degree, powers of any fp16 value stay far below fp32's maximum
 FORMULA = r"\frac{\sum_{i=0}^{m} a_i x^i}{%s}"
 DENOMINATORS: dict[Version, str] = {
@@ -74,18 +74,21 @@ DENOMINATORS: dict[Version, str] = {
 
 @register("raf")
 class RAF(Rational):
-    """RAFT's rational function, ten scalars per layer at degrees (5, 4). Its denominator by `version`, with S = b_1 x +
-    ... + b_n x^n. A: 1 + |b_1 x| + ... + |b_n x^n|. B: 1 + |S|. C: 0.1 + |b_0 + S|. D: B, and in training each
-    coefficient is multiplied by a random number from [0.9, 1.1], one for the whole input (the CUDA kernel of
-    k4ntz/activation-functions draws one per element). N: 1 + S, which may become zero.
+    """RAFT's learnable rational function, with ten scalars per layer at the default degrees (5, 4).
 
-    It starts like the activation `init`: as published for version A and degrees (5, 4) on [-3, 3], else by a fit on
-    `range`. Or it starts at `numerator` (a_0..a_m) and `denominator` (b_1..b_n, C: b_0..b_n). Or, in recipes, `init` is
-    a coefficient file, FILE.json or FILE.json:MODEL. Beyond `range` it follows the formula or, with `outside` "linear",
-    the tangents at the ends.
+    `version` selects the denominator. With S = b_1 x + ... + b_n x^n, A is 1 + |b_1 x| + ... + |b_n x^n|, B is 1 + |S|,
+    C is 0.1 + |b_0 + S|, and N is 1 + S, which may become zero. D is B with noise: in training, each coefficient is
+    multiplied by a random number from [0.9, 1.1], drawn once for the whole input (the CUDA kernel of
+    k4ntz/activation-functions draws one per element).
 
-    In fp32 it is finite for |x| <= 65504, in degrees (5, 4) up to 1e7. Above degree 7 it is constant far out, where
-    powers would overflow. Raises ValueError for options that do not fit together.
+    The coefficients are initialised to approximate the activation `init`: with the published values for version A and
+    degrees (5, 4) on [-3, 3], and otherwise by a fit on `range`. Alternatively, give `numerator` (a_0..a_m) and
+    `denominator` (b_1..b_n, or b_0..b_n for C). In a recipe, `init` may also be a coefficient file, FILE.json or
+    FILE.json:MODEL. Outside `range` the function follows its formula or, if `outside` is "linear", the tangents at the
+    ends of the range.
+
+    In fp32 the output is finite for |x| <= 65504, and up to 1e7 at degrees (5, 4). Above degree 7, the function is
+    constant for large |x|, where the powers would overflow. Raises ValueError for inconsistent options.
     """
 
     spelling = "RAF"
@@ -95,7 +98,7 @@ class RAF(Rational):
         "arXiv 2208.14111; after Molina et al. 2020, Padé Activation Units, ICLR, arXiv 1907.06732"
     )
     symbols: ClassVar = {"numerator": r"a_0, \dots, a_m", "denominator": r"b_1, \dots, b_n"}
-    # `range` as two tensors on the CPU, where layers differ in it: as numbers, each range would be compiled anew.
+    # `range` as two CPU tensors, set if it differs between layers. As floats, each range would cause a recompilation.
     range_tensors: Sequence[Tensor] = ()
 
     def __init__(
@@ -172,7 +175,7 @@ class RAF(Rational):
 
     def _ends(self, x: Tensor) -> Sequence[Any]:
         if self.range_tensors and torch.compiler.is_compiling():
-            return [x.new_zeros(()) + end for end in self.range_tensors]  # a scalar on the CPU adds to any device's
+            return [x.new_zeros(()) + end for end in self.range_tensors]  # a CPU scalar can be added on any device
         return self.range
 
     def ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
@@ -184,7 +187,7 @@ class RAF(Rational):
         return ratio
 
     def _inner(self, b: Sequence[Tensor]) -> Sequence[Tensor | float]:
-        """The polynomial that the denominator is made of: in |x| for version A, in x for the others."""
+        """Returns the coefficients of the polynomial inside the denominator: in |x| for version A, otherwise in x."""
         return b if self.version == "C" else (CONSTANT_TERMS[self.version], *b)
 
     @property
@@ -213,7 +216,7 @@ class RAF(Rational):
         return slope
 
     def plain_formula(self, x: str, code: Code) -> str:
-        """Version D is version B here: its noise is for training the coefficients."""
+        """Version D is written as version B, because its noise applies only in training."""
         low, high = self.range
         inside = x if self.outside == "extrapolate" else code.variable(f"{x}.clamp({low}, {high})")
         b = self.denominator
@@ -256,7 +259,7 @@ class RAF(Rational):
 
 @dataclass
 class _EagerRAF(EagerForm):
-    """Version A by hand. On one core of a Xeon, it makes a training step of femto/gpt 1.2 times as fast."""
+    """Version A with hand-written passes. On one Xeon core, a training step of femto/gpt is 1.2 times as fast."""
 
     activation: RAF
 
@@ -274,26 +277,26 @@ class _EagerRAF(EagerForm):
         x, numerator, denominator, p, q = saved
         a = numerator.tolist()
         b = denominator.tolist()
-        by_p = grad / q  # by_p is the loss's gradient by P, and so on
-        by_minus_q = torch.mul(by_p, p).div_(q)
+        grad_p = grad / q  # the gradient of the loss with respect to P
+        grad_minus_q = torch.mul(grad_p, p).div_(q)
 
-        by_x = horner_in_place(derivative(a[1:]), x).mul_(by_p)
-        by_a = power_sums(by_p, x, len(a))
+        grad_x = horner_in_place(derivative(a[1:]), x).mul_(grad_p)
+        grad_a = power_sums(grad_p, x, len(a))
 
-        sign = torch.sign(x, out=by_p)  # from here on, each result overwrites a tensor that is done with
-        signed = by_minus_q.mul_(sign)
+        sign = torch.sign(x, out=grad_p)  # from here on, each result overwrites a tensor that is no longer needed
+        signed = grad_minus_q.mul_(sign)
         magnitude = sign.mul_(x)
         slope_of_q = horner_in_place(derivative([abs(b_j) for b_j in b]), magnitude)
-        by_x.addcmul_(slope_of_q, signed, value=-1)
-        by_b = power_sums(signed.mul_(x), magnitude, len(b))
-        by_b.mul_(x.new_tensor([-1.0 if b_j >= 0 else 1.0 for b_j in b]))  # at zero as in `_magnitude`
-        return by_x, by_a, by_b
+        grad_x.addcmul_(slope_of_q, signed, value=-1)
+        grad_b = power_sums(signed.mul_(x), magnitude, len(b))
+        grad_b.mul_(x.new_tensor([-1.0 if b_j >= 0 else 1.0 for b_j in b]))  # at zero as in `_magnitude`
+        return grad_x, grad_a, grad_b
 
 
 def _initial(
     init: str, version: Version, degrees: tuple[int, int], interval: tuple[float, float]
 ) -> tuple[Sequence[float], Sequence[float]]:
-    """a_0..a_m and b_1..b_n (version C: b_0..b_n) of a rational function like the activation `init`, or "swish".
+    """Returns a_0..a_m and b_1..b_n (version C: b_0..b_n) that approximate the activation `init`, or "swish".
 
     Uses the published values for version A, degrees (5, 4) and [-3, 3], and otherwise the minimax fit on the interval.
     Raises ValueError when there is no such function, or it cannot be fitted.
@@ -309,7 +312,7 @@ def _initial(
 def _cached_initial(
     init: str, cls: type[Activation], version: Version, degrees: tuple[int, int], interval: tuple[float, float]
 ) -> tuple[Sequence[float], Sequence[float]]:
-    """`cls` is only a cache key, which distinguishes versions of a user's file."""
+    """Computes the result of `_initial`. `cls` is only a cache key, which distinguishes versions of a user's file."""
     published = load(PUBLISHED)
     if (version, degrees, interval) == ("A", (5, 4), (-3.0, 3.0)) and init in published:
         [entry] = published[init]

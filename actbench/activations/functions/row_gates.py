@@ -31,7 +31,7 @@ class BitNetGLU(Activation):
     def __init__(self, eps: Eps = 1e-5, width: int | None = None):
         super().__init__()
         self.norm = RowNorm(eps=eps, width=width)
-        self.weight = nn.Parameter(torch.ones(width or ()))  # outside a block, one gain serves for all units
+        self.weight = nn.Parameter(torch.ones(width or ()))  # if the width is unknown, all units share one gain
 
     def compute(self, gate: Tensor, value: Tensor) -> Tensor:
         return self.weight * self.norm.compute(gate.relu().square() * value)
@@ -39,9 +39,9 @@ class BitNetGLU(Activation):
 
 @register("topk_geglu")
 class TopKGEGLU(Activation):
-    """The sparse gate of Gemma 3n's first ten layers: only the gates above a cut-off in their row stay open.
+    """The sparse gate of Gemma 3n's first ten layers: gates below a cut-off for their row are set to zero.
 
-    If a row were normally distributed, the share `sparsity` of it would lie below that cut-off.
+    If a row were normally distributed, the fraction `sparsity` of it would lie below that cut-off.
     """
 
     spelling = "top-k GEGLU"
@@ -63,8 +63,9 @@ class TopKGEGLU(Activation):
 class MotifGLU(Activation):
     """The gate of Motif 3: a value gated by a PolyNorm whose weights a sigmoid keeps between 0 and 1.
 
-    The `scale` of 0.5 is second-hand, from third parties' ports. The weights start at 1/3, as in Motif's code for
-    inference; their start in training is not published. Its routed experts also clip the bias, which this does not.
+    The `scale` of 0.5 is taken from third-party ports. The weights are initialised to 1/3, as in Motif's inference
+    code; their initialisation for training is not published. Motif's routed experts also clip the bias, which this
+    implementation does not.
     """
 
     spelling = "Motif-GLU"
@@ -73,7 +74,7 @@ class MotifGLU(Activation):
     symbols: ClassVar = {"weight": "w_1, w_2, w_3", "bias": "b"}
     gated = True
     whole_row = True
-    not_fitted = ("weight",)  # a fit would saturate their sigmoids, which then hardly learn
+    not_fitted = ("weight",)  # fitting would saturate their sigmoids, leaving almost no gradient
 
     def __init__(self, scale: PositiveFloat = 0.5, eps: Eps = 1e-6, width: int | None = None):
         super().__init__()

@@ -1,7 +1,7 @@
 """The normalisation within PolyNorm: n(u) = u / sqrt(mean(u^2) + eps), over the last axis.
 
-The paper writes an L2 norm, and its released code divides by the root mean square: `norm` chooses, "rms" by default.
-A row of zeros is normalised to zeros, with a gradient of zero, even if eps is 0.
+The paper uses an L2 norm, but its released code divides by the root mean square. `norm` selects between the two, and
+defaults to "rms". A row of zeros is normalised to zeros, with a gradient of zero, even if eps is 0.
 """
 
 from collections.abc import Sequence
@@ -19,7 +19,8 @@ Eps = Annotated[float, Field(ge=0)]
 
 ZHUO = "Zhuo et al. 2025, Polynomial Composition Activations: Unleashing the Dynamics of Large Language Models, ICLR, \
 arXiv 2411.03884"
-# With these, the mean of x^2r and its gradient fit in fp32 for all |x| up to 5e5, which is more than fp16 can hold.
+# Up to this order and down to this eps, the mean of x^2r and its gradient fit in fp32 for all |x| up to 5e5, which is
+# more than fp16 can hold.
 SAFE_ORDER, SAFE_EPS = 3, 1e-12
 
 
@@ -39,7 +40,7 @@ class RowNorm(Activation):
         return u * scale
 
     def scales_of_powers(self, x: Tensor, order: int) -> tuple[Tensor, list[Tensor]]:
-        """u (..., F) and s_1 .. s_order, each (..., 1), such that n(x^i) = s_i u^i. Mostly, u is x itself.
+        """Returns u (..., F) and s_1 .. s_order, each (..., 1), such that n(x^i) = s_i u^i. Usually u is x itself.
 
         Raises ValueError when x is only a shard of its rows.
         """

@@ -14,7 +14,7 @@ from actbench.activations.registry import register
 
 @register("swish_beta")
 class SwishBeta(ElementwiseActivation):
-    """x times the sigmoid of beta x, beta from 1: SiLU at the start."""
+    """x times the sigmoid of beta x. The learnable beta is initialised to 1, which gives SiLU."""
 
     spelling = "Swish-β"
     formula = r"x\, \sigma(\beta x)"
@@ -36,8 +36,8 @@ class SwishBeta(ElementwiseActivation):
 class XIELU(ElementwiseActivation):
     """The integral of an ELU-like gradient: quadratic above zero, a trainable ELU below.
 
-    alpha_p = softplus(p) and alpha_n = beta + softplus(n) both start at 0.8, beta = 0.5 is fixed, and e^x - 1 is cut
-    off at x = -1e-6, all as in the paper.
+    As in the paper, alpha_p = softplus(p) and alpha_n = beta + softplus(n) are both initialised to 0.8, beta = 0.5 is
+    fixed, and the x in e^x - 1 is clamped to at most -1e-6.
     """
 
     spelling = "xIELU"
