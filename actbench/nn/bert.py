@@ -26,7 +26,7 @@ class Bert(nn.Module):
         D = config.d_model
         self.recompute = False  # activation checkpointing: recompute each block in the backward pass to save memory
         self.tokens = nn.Embedding(vocab_size, D)
-        self.length = length  # the maximum
+        self.length = length  # the maximum sequence length
         self.positions = None if config.rotary else nn.Embedding(length, D)
         self.segments = nn.Embedding(2, D)
         self.norm = make_norm(config) if config.embedding_norm else nn.Identity()
@@ -43,18 +43,23 @@ class Bert(nn.Module):
         self.head.decoder.weight = self.tokens.weight
 
     def encode(
-        self, tokens: Tensor, segments: Tensor | None = None, real: Tensor | None = None, at: Tensor | None = None
+        self,
+        tokens: Tensor,
+        segments: Tensor | None = None,
+        attention_mask: Tensor | None = None,
+        query_positions: Tensor | None = None,
     ) -> Tensor:
-        """Token ids (B, T) -> hidden states (B, T, D), or (B, M, D) of the positions `at` (B, M).
+        """Token ids (B, T) -> hidden states (B, T, D), or (B, M, D) at the `query_positions` (B, M).
 
-        `real` (B, T) is True at real tokens, which come first, and False at padding, whose hidden states are zero.
-        The last block leaves out positions that are not in `at`: no later block attends to them.
+        `attention_mask` (B, T) is True at tokens and False at padding, which must be on the right. Hidden states are
+        zero at padding. The last block computes only the `query_positions`, because no later block attends to the
+        other positions.
         """
         T = tokens.shape[1]
         padding = None
         position = torch.arange(T, device=tokens.device)
-        if real is not None:
-            padding = Padding(real, self.length)
+        if attention_mask is not None:
+            padding = Padding(attention_mask, self.length)
             rows = (padding.sequences, padding.positions)
             position = padding.positions
             tokens = tokens[rows]
@@ -64,21 +69,24 @@ class Bert(nn.Module):
         x = self.embedded(self.tokens(tokens), None if self.positions is None else self.positions(position), segment)
         for layer in self.layers:
             seed_fused_dropout(layer, x.device)
-            x = run(layer, x, padding, at if layer is self.layers[-1] else None, recompute=self.recompute)
+            x = run(layer, x, padding, query_positions if layer is self.layers[-1] else None, recompute=self.recompute)
         if self.final_norm is not None:
             x = self.final_norm(x)
-        return x if padding is None or at is not None else padding.restore(x)[:, :T]
+        return x if padding is None or query_positions is not None else padding.restore(x)[:, :T]
 
     def embedded(self, tokens: Tensor, positions: Tensor | None, segments: Tensor) -> Tensor:
-        """Embeddings (..., D), which are broadcast -> the input of the first block (..., D)."""
+        """Sums the embeddings (..., D), with broadcasting, and returns the input of the first block (..., D)."""
         x = tokens + segments if positions is None else tokens + positions + segments
         return self.dropout(self.norm(x))
 
     def pooled(self, tokens: Tensor, segments: Tensor | None = None, real: Tensor | None = None) -> Tensor:
-        """The inputs of `encode` -> the pooler's output (B, D), one vector for each text or pair of texts."""
+        """Returns the pooler's output (B, D), one vector per text or pair of texts.
+
+        The arguments are those of `encode`, with `real` as its attention mask.
+        """
         if self.pooling == "cls":
-            first = tokens.new_zeros(len(tokens), 1)
-            return self.pooler(self.encode(tokens, segments, real, at=first))
+            cls_position = tokens.new_zeros(len(tokens), 1)
+            return self.pooler(self.encode(tokens, segments, real, query_positions=cls_position))
         if real is None:
             real = torch.ones_like(tokens, dtype=torch.bool)
         hidden = self.encode(tokens, segments, real)  # zero at padding
@@ -96,18 +104,19 @@ class Bert(nn.Module):
         targets: Tensor | None = None,
         segments: Tensor | None = None,
     ) -> Tensor:
-        """Mean negative log-likelihood of the masked tokens, in nats.
+        """Returns the mean negative log-likelihood of the masked tokens, in nats.
 
-        `tokens` (B, T) with masks, `masked` (B, M) their positions, `targets` (B, M) the original ids.
-        Without these, the logits (B, T, V). `segments` (B, T) is 1 in a second text; None means 0 everywhere.
+        `tokens` (B, T) are the ids after masking, `masked` (B, M) the masked positions, and `targets` (B, M) the
+        original ids at those positions. Without `masked` and `targets`, returns the logits (B, T, V). `segments` (B, T)
+        is 1 in the second text of a pair; None means 0 everywhere.
         """
         if masked is None or targets is None:
             return self.logits(tokens, segments)
-        return self.head(self.encode(tokens, segments, at=masked).flatten(0, 1), targets.flatten())
+        return self.head(self.encode(tokens, segments, query_positions=masked).flatten(0, 1), targets.flatten())
 
 
 class BertClassifier(nn.Module):
-    """A pre-trained encoder with a new classifier on its pooler: one text or a pair to K outputs."""
+    """A pre-trained BERT with a new classifier on its pooler. It maps a text, or a pair of texts, to K outputs."""
 
     def __init__(self, encoder: Bert, classifier: Classifier):
         super().__init__()
@@ -115,12 +124,12 @@ class BertClassifier(nn.Module):
         self.classifier = classifier
 
     def forward(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
-        """Token ids, segment ids and the mask of real tokens (see Bert.encode), each (B, T) -> outputs (B, K)."""
+        """Token ids, segment ids and the attention mask (see Bert.encode), each (B, T) -> outputs (B, K)."""
         return self.classifier(self.encoder.pooled(tokens, segments, attention))
 
 
 class BertSpans(nn.Module):
-    """A pre-trained encoder with a span head for extractive question answering."""
+    """A pre-trained BERT with a span head for extractive question answering."""
 
     def __init__(self, encoder: Bert, spans: Spans):
         super().__init__()
@@ -128,9 +137,9 @@ class BertSpans(nn.Module):
         self.spans = spans
 
     def forward(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
-        """Token ids, segment ids and the mask of real tokens (see Bert.encode), each (B, T) -> logits (B, T, 2).
+        """Token ids, segment ids and the attention mask (see Bert.encode), each (B, T) -> logits (B, T, 2).
 
-        The last axis is start, end; both are -inf at padding.
+        The last axis holds the start and the end logit. Both are -inf at padding.
         """
         logits = self.spans(self.encoder.encode(tokens, segments, attention))
         return logits if attention is None else logits.masked_fill(~attention[..., None], float("-inf"))

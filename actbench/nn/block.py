@@ -1,4 +1,4 @@
-"""One Transformer block, for encoder and decoder alike.
+"""One Transformer block, shared by BERT and GPT.
 
 Shapes: B batch, T time, N rows of a batch without its padding, M selected positions, D model width, F FFN width.
 """
@@ -24,7 +24,7 @@ from actbench.nn.rotary import Rotary
 
 
 class FeedForward(nn.Module):
-    """down(act(up(x))), or down(act(gate(x), up(x))) when the activation is gated: the slot of an activation."""
+    """The feed-forward block: down(act(up(x))), or down(act(gate(x), up(x))) if the activation is gated."""
 
     def __init__(self, d_model: int, width: int, spec: ActivationSpec, *, bias: bool):
         super().__init__()
@@ -61,20 +61,24 @@ class Block(nn.Module):
         self.residual_scale = (2 * config.n_layers) ** 0.25 if placement == "deepnet" else 1.0
 
     def forward(
-        self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, documents: Tensor | None = None
+        self,
+        x: Tensor,
+        padding: Padding | None = None,
+        query_positions: Tensor | None = None,
+        documents: Tensor | None = None,
     ) -> Tensor:
-        """(B, T, D) -> (B, T, D), or (B, M, D) of the positions `at` (B, M) alone.
+        """(B, T, D) -> (B, T, D), or (B, M, D) for only the `query_positions` (B, M).
 
-        With `padding`, x is unpadded, (N, D), and so is the result unless `at` is given. With `documents` (B, T),
-        a decoder's token attends only within its document.
+        With `padding`, x has its padding removed, (N, D), and so does the result unless `query_positions` is given.
+        With `documents` (B, T), a GPT's tokens attend only within their own document.
         """
-        attended = self.attention(self.attention_norm(x) if self.pre else x, padding, at, documents)
-        if at is not None:
-            x = pick(x, at) if padding is None else x[padding.starts[:, None] + at]
+        attended = self.attention(self.attention_norm(x) if self.pre else x, padding, query_positions, documents)
+        if query_positions is not None:
+            x = pick(x, query_positions) if padding is None else x[padding.starts[:, None] + query_positions]
         return self.after_attention(x, attended)
 
     def after_attention(self, x: Tensor, attended: Tensor) -> Tensor:
-        """The rest of the block after attention, which works token by token: (..., D) twice -> (..., D)."""
+        """Applies the position-wise rest of the block to its input x and the attention's output, both (..., D)."""
         attended = self.attention_dropout(attended)
         if self.pre:
             x = x + attended
@@ -84,9 +88,10 @@ class Block(nn.Module):
 
 
 def run(block: nn.Module, x: Tensor, *others: Any, recompute: bool) -> Tensor:
-    """block(x, *others). With `recompute`, the backward pass computes the block's activations again, bit for bit.
+    """Returns block(x, *others), with activation checkpointing if `recompute` is set.
 
-    That is exact because randomness comes from a key, or from torch's generator, whose state is restored.
+    The recomputation is bit-exact, because all randomness comes from a dropout key or from torch's generator, whose
+    state is restored.
     """
     if recompute and torch.is_grad_enabled():
         return checkpoint(block, x, *others, use_reentrant=False)
@@ -96,10 +101,10 @@ def run(block: nn.Module, x: Tensor, *others: Any, recompute: bool) -> Tensor:
 def make_feed_forward(
     config: BertSection | GptSection, spec: ActivationSpec, width: int
 ) -> FeedForward | MixtureOfExperts | CustomBlock:
-    """A new feed-forward block of that width, or a mixture of experts if the model uses them."""
+    """Creates the feed-forward block: the standard one, a mixture of experts, or a user's custom block."""
     if config.family == "gpt" and config.moe is not None:
         if spec.is_block:
-            raise BadInput(Problem("a whole block cannot be an expert", key="model.moe", hint="leave it out"))
+            raise BadInput(Problem("a custom block cannot be an expert", key="model.moe", hint="leave it out"))
         return MixtureOfExperts(config.d_model, width, spec, config.moe)
     if spec.is_block:
         return CustomBlock(config.d_model, spec, BlockContext(width, config.n_layers, bias=not _is_llama(config)))

@@ -1,4 +1,7 @@
-"""From a recipe's model section to a model."""
+"""Builds a model from a recipe's model section, and finds the activations in a model.
+
+A "slot" is the name of an activation site: a layer, an expert in a layer, or BERT's pooler.
+"""
 
 from typing import cast
 
@@ -25,7 +28,7 @@ def build(config: BertSection | GptSection, vocab_size: int, length: int, seed: 
 
 
 def skeleton(config: BertSection | GptSection, vocab_size: int, length: int) -> Bert | Gpt:
-    """The same model with arbitrary weights, for loading a state dict."""
+    """Builds the model without actbench's initialisation of the weights, for loading a state dict."""
     resized = with_resized_blocks(config)
     model = Bert(resized, vocab_size, length) if isinstance(resized, BertSection) else Gpt(resized, vocab_size, length)
     vars(model)["built_from"] = config
@@ -33,7 +36,10 @@ def skeleton(config: BertSection | GptSection, vocab_size: int, length: int) -> 
 
 
 def trained_and_untrained(model: nn.Module) -> dict[str, tuple[Activation, Activation]]:
-    """Each slot's activation, and a new one as it is before training. Empty unless the model was built here."""
+    """Returns, per activation site, the model's activation and a newly initialised copy.
+
+    The result is empty unless the model was built by this module.
+    """
     built = next((module for module in model.modules() if "built_from" in vars(module)), None)
     if built is None:
         return {}
@@ -43,15 +49,15 @@ def trained_and_untrained(model: nn.Module) -> dict[str, tuple[Activation, Activ
 
 
 def activation_slots(model: nn.Module) -> dict[str, Activation]:
-    """Every activation in the model by its slot: "layers.0", ..., "pooler".
+    """Returns every activation in the model, by the name of its site: "layers.0", ..., "pooler".
 
-    Where each expert has its own: "layers.0.expert.0", ...
+    If each expert has its own activation, the names are "layers.0.expert.0", ...
     """
     return {slot: module for slot, (module, _) in _slots(model).items()}
 
 
 def slot_widths(model: nn.Module) -> dict[str, int]:
-    """The width that the activation of every slot sees."""
+    """Returns the input width of every activation, by the name of its site."""
     return {slot: width for slot, (_, width) in _slots(model).items()}
 
 
@@ -64,7 +70,7 @@ def activation_parameters(model: nn.Module) -> set[nn.Parameter]:
 
 
 def _slots(model: nn.Module) -> dict[str, tuple[Activation, int]]:
-    """The activation of every slot, and the width it sees."""
+    """Returns every activation and its input width, by the name of its site."""
     slots: dict[str, tuple[Activation, int]] = {}
     for name, module in model.named_modules():
         if not isinstance(module, FeedForward | MixtureOfExperts | Pooler):

@@ -1,4 +1,4 @@
-"""Attention heads that copy from the context from the first step on.
+"""Attention heads that can copy from the context from the first training step.
 
 Shapes: B batch, H heads, T time, C width of a head.
 """
@@ -13,11 +13,11 @@ from actbench.nn.rotary import Rotary
 def with_copying_heads(
     q: Tensor, k: Tensor, n_copying: int, rotary: Rotary, documents: Tensor | None
 ) -> tuple[Tensor, Tensor]:
-    """Rotates the ordinary heads' queries and keys (B, H, T, C), and moves the copying heads' keys one token on.
+    """Rotates the ordinary heads' queries and keys (B, H, T, C), and shifts the copying heads' keys right by one.
 
-    In "A B ... A", the key of A then stands at B. So a head that looks for its own token finds what followed it.
-    Ordinary heads need two layers for that (induction heads and smeared keys: Olsson et al. 2022, arXiv
-    2209.11895).
+    In "A B ... A", the key of the first A is then at the position of B. So a head that matches its query's token
+    attends to the token that followed it. Ordinary heads need two layers for this (induction heads and smeared keys:
+    Olsson et al. 2022, arXiv 2209.11895).
     """
     sizes = (q.shape[1] - n_copying, n_copying)
     q_ordinary, q_copying = q.split(sizes, dim=1)

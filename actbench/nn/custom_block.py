@@ -1,4 +1,4 @@
-"""A user's module in the place of the feed-forward block. D is the model's width."""
+"""A user's module that replaces the whole feed-forward block. D is the model's width."""
 
 from functools import cached_property
 
@@ -22,17 +22,18 @@ from actbench.errors import BadInput, Problem
 
 
 class CustomBlock(nn.Module):
-    """Holds the user's module. It is no slot of an activation, so all its parameters are trained as weights.
+    """Wraps the user's module. It does not count as an activation, so all its parameters train as ordinary weights.
 
-    The model applies the recipe's dropout to every block's output. The module's own is off, unless an option sets it.
+    The model applies the recipe's dropout to every block's output. The module's own dropout is disabled, unless an
+    option sets it.
     """
 
-    switched_off: tuple[float, ...] = ()  # rates of dropout
-    skipped_calls: tuple[float, ...] = ()  # those of them that belong to no module
+    switched_off: tuple[float, ...] = ()  # the dropout probabilities that were disabled
+    skipped_calls: tuple[float, ...] = ()  # those of them that come from functional calls, not from modules
 
     def __init__(self, d_model: int, spec: ActivationSpec, model: BlockContext):
         super().__init__()
-        self.width = model.inner_width  # which the module is offered, and may ignore
+        self.width = model.inner_width  # offered to the module, which may ignore it
         try:
             cls = get(spec.name)
             self.blueprint = BlockFactory(cls, validate_options(cls, spec.options), d_model, model)
@@ -41,7 +42,9 @@ class CustomBlock(nn.Module):
                 self.switched_off = unwanted_dropout(self.blueprint)
                 self.skipped_calls = unwanted_dropout_calls(self.blueprint)
         except Exception as error:  # a user's own code may raise anything
-            message = f"does not work at a width of {d_model}, and {self.width} inside: {error_text(error)}"
+            message = (
+                f"does not work at a model width of {d_model} and an inner width of {self.width}: {error_text(error)}"
+            )
             hint = "to choose the inner width yourself, set model.d_ff and model.ffn_width=fixed"
             raise BadInput(Problem(message, key=spec.name, hint=hint)) from None
         switch_off_modules(block, self.switched_off)
@@ -49,24 +52,24 @@ class CustomBlock(nn.Module):
 
     @cached_property
     def roles(self) -> dict[str, Matrix]:
-        """The matrices by the names that they have in FeedForward; further ones are "2.up", "2.down" and so on."""
+        """The weight matrices, by their names in FeedForward. Additional ones are "2.up", "2.down" and so on."""
         return find_matrices(self.blueprint)
 
     def matrices(self) -> dict[str, nn.Parameter]:
-        """The parameter that holds each of the `roles`. A table of coefficients or a router is not among them."""
+        """Returns the parameter that holds each matrix in `roles`. Coefficient tables and routers are not included."""
         return {role: self.block.get_parameter(matrix.parameter) for role, matrix in self.roles.items()}
 
     def drawn_matrices(self) -> dict[str, Matrix]:
-        """Those of the `roles` that the constructor starts at random."""
+        """Returns the entries of `roles` that the module's constructor initialises randomly."""
         drawn = drawn_parameters(self.blueprint)
         return {role: matrix for role, matrix in self.roles.items() if matrix.parameter in drawn}
 
     def started_anew(self) -> set[str]:
-        """The names of the parameters that the model starts as it does FeedForward's."""
+        """Returns the names of the parameters that the model re-initialises with the scheme of FeedForward."""
         return {matrix.parameter for matrix in self.drawn_matrices().values()}.union(drawn_biases(self.blueprint))
 
     def forward(self, x: Tensor) -> Tensor:
-        """(..., D) -> (..., D). It runs in the model's precision: an activation's `forward` would enforce fp32."""
+        """(..., D) -> (..., D), in the model's precision. Calls `compute`, because `forward` would enforce fp32."""
         if self.skipped_calls:
             with WithoutDropout(self.skipped_calls):
                 return self.block.compute(x)
@@ -74,7 +77,7 @@ class CustomBlock(nn.Module):
 
 
 def custom_coefficients(model: nn.Module) -> set[nn.Parameter]:
-    """The parameters of users' blocks that are not matrices."""
+    """Returns the parameters of custom blocks other than their weight matrices."""
     coefficients: set[nn.Parameter] = set()
     for module in model.modules():
         if isinstance(module, CustomBlock):

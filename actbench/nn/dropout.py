@@ -1,8 +1,9 @@
 """Dropout whose mask is a pure function of (seed, step, module, element).
 
-Both runs of a pair must drop the same elements, and so must a resumed run and one that was never stopped. A random
-generator cannot ensure that: every other draw shifts its masks. Here a hash of an element's number and a key decides,
-so there is no state to save, eager and compiled code agree, and the compiler can vectorise it.
+Paired runs must drop the same elements, and a resumed run must drop the same elements as an uninterrupted one. A
+stateful RNG cannot ensure this, because any other random draw would shift its masks. Here the mask is a hash of each
+element's index and a key. So there is no state to save, eager and compiled code agree, and the compiler can vectorise
+it.
 """
 
 import hashlib
@@ -23,11 +24,11 @@ class Dropout(nn.Module):
     def __init__(self, p: float):
         super().__init__()
         self.p = p
-        self.is_sliced = False  # whether it gets one of several equal slices of a batch; indices refer to the whole
-        self.offset: Tensor | None = None  # in a slice of unequal ones: the index of its first element
-        self.seed = 0  # of a kernel that draws the mask itself
+        self.is_sliced = False  # whether the input is one of several equal slices of a batch, indexed as a whole
+        self.offset: Tensor | None = None  # for unequal slices: the index of this slice's first element in the batch
+        self.seed = 0  # for a fused attention kernel, which draws the mask itself
         self.register_buffer("key", torch.zeros((), dtype=torch.int32), persistent=False)
-        # Which slice. An int would be a constant of compiled code, which would be compiled anew for each slice.
+        # The index of the slice. It is a tensor, because a Python int would cause a recompilation for each slice.
         self.register_buffer("rank", torch.zeros((), dtype=torch.int32), persistent=False)
 
     @property
@@ -36,30 +37,35 @@ class Dropout(nn.Module):
         return self.training and self.p > 0
 
     def skip(self, n_elements: int) -> None:
-        """Makes the next input continue the mask of a batch after its first `n_elements`. Call it after `set_keys`."""
+        """Makes the next input use the batch's mask from element `n_elements` on. Call this after `set_keys`."""
         self.is_sliced = False
         self.offset = self.key.new_tensor(_int32(n_elements))
 
-    def forward(self, x: Tensor, first: Tensor | None = None) -> Tensor:
-        """(...) -> (...). Elements are indexed consecutively, or from `first` (R,) in each row of the last axis."""
+    def forward(self, x: Tensor, row_offsets: Tensor | None = None) -> Tensor:
+        """Applies dropout to x, which may have any shape.
+
+        Elements are indexed consecutively. With `row_offsets` (R,), each of the R rows along the last axis is indexed
+        from its own offset instead.
+        """
         if not self.active:
             return x
-        if first is None:
-            number = torch.arange(x.numel(), dtype=torch.int32, device=x.device)
+        if row_offsets is None:
+            index = torch.arange(x.numel(), dtype=torch.int32, device=x.device)
             if self.is_sliced:
-                number = number + self.rank * _int32(x.numel())
+                index = index + self.rank * _int32(x.numel())
         else:
-            number = first[:, None] + torch.arange(x.shape[-1], dtype=torch.int32, device=x.device)
+            index = row_offsets[:, None] + torch.arange(x.shape[-1], dtype=torch.int32, device=x.device)
         if self.offset is not None:
-            number = number + self.offset
-        is_kept = _hash(number ^ self.key) >= int(self.p * 2**32) - 2**31
+            index = index + self.offset
+        is_kept = _hash(index ^ self.key) >= int(self.p * 2**32) - 2**31
         return torch.where(is_kept.view(x.shape), x * (1 / (1 - self.p)), 0)
 
 
 def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0, slices: int = 1) -> None:
-    """Keys every Dropout in `model` by (seed, step, its name); `step` is the number of the micro-batch.
+    """Keys every Dropout in `model` by (seed, step, module name), where `step` is the index of the micro-batch.
 
-    Where processes or pieces take `slices` of the batch, the one of that `rank` gets its slice of the batch's masks.
+    If the batch is split into equal `slices`, across processes or to save memory, the slice with index `rank` gets its
+    part of the whole batch's masks.
     """
     for name, module in model.named_modules():
         if isinstance(module, Dropout) and module.p > 0:
@@ -72,7 +78,7 @@ def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0, slices: int 
 
 
 def _int32(number: int) -> int:
-    """The int32 with the number's lowest 32 bits: torch has no arithmetic on uint32."""
+    """Wraps a number to the int32 with the same lowest 32 bits, because torch has no uint32 arithmetic."""
     return (number + 2**31) % 2**32 - 2**31
 
 

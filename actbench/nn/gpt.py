@@ -1,6 +1,6 @@
 """GPT-style decoders: GPT-2's layout (Radford et al. 2019) and LLaMA's (Touvron et al. 2023, arXiv 2302.13971).
 
-LLaMA's may be a mixture of experts, as OLMoE. The third layout is in hybrid.py.
+The LLaMA layout may use a mixture of experts, as in OLMoE. The third layout, `hybrid`, is in hybrid.py.
 
 Shapes: B batch, T time, M scored positions, D model width, V vocabulary, K classes.
 """
@@ -28,7 +28,7 @@ class Gpt(nn.Module):
         D = config.d_model
         self.recompute = False  # activation checkpointing: recompute each block in the backward pass to save memory
         self.tokens = nn.Embedding(vocab_size, D)
-        self.length = length  # the maximum
+        self.length = length  # the maximum sequence length
         self.positions = None if config.rotary else nn.Embedding(length, D)
         self.dropout = Dropout(config.dropout)
         self.is_hybrid = config.layout == "hybrid"
@@ -61,9 +61,9 @@ class Gpt(nn.Module):
         return self.final_norm(x)
 
     def last_hidden_state(self, tokens: Tensor, attention_mask: Tensor) -> Tensor:
-        """Token ids (B, T) and the mask (B, T) of real tokens, which come first -> the last one's state (B, D).
+        """Returns the hidden state (B, D) of each sequence's last token, for right-padded ids and their mask (B, T).
 
-        Layers that work token by token skip the padding. In batches of SST-2, that is more than half of the tokens.
+        Position-wise layers skip the padding, which is more than half of the positions in batches of SST-2.
         """
         padding = Padding(attention_mask, self.length)
         positions = None if self.positions is None else self.positions(padding.positions)
@@ -78,20 +78,20 @@ class Gpt(nn.Module):
         return self.final_norm(x[last_rows])
 
     def embedded(self, tokens: Tensor, positions: Tensor | None) -> Tensor:
-        """Embeddings (B, T, D), and (T, D) of positions if there are any -> the first block's input (B, T, D)."""
+        """Token embeddings (B, T, D) and optional position embeddings (T, D) -> the first block's input (B, T, D)."""
         return self.dropout(tokens if positions is None else tokens + positions)
 
     def logits(self, tokens: Tensor, documents: Tensor | None = None) -> Tensor:
-        """Token ids (B, T) -> logits of each next token (B, T, V). With `documents` as in `encode`."""
+        """Token ids (B, T) -> next-token logits (B, T, V). For `documents`, see `encode`."""
         return self.head.logits(self.encode(tokens, documents))
 
     def forward(
         self, tokens: Tensor, targets: Tensor | None = None, documents: Tensor | None = None, at: Tensor | None = None
     ) -> Tensor:
-        """Mean negative log-likelihood of the next tokens, in nats. `tokens` and `targets` are (B, T).
+        """Returns the mean negative log-likelihood of the next tokens, in nats. `tokens` and `targets` are (B, T).
 
-        With `documents` as in `encode`. Without `targets`, the logits (B, T, V). With `at` (B, M), only those
-        positions are scored, and M takes the place of T in `targets` and the logits.
+        Without `targets`, returns the logits (B, T, V). If positions `at` (B, M) are given, only they are scored, and M
+        replaces T in `targets` and the logits. For `documents`, see `encode`.
         """
         hidden = self.encode(tokens, documents)
         if at is not None:
@@ -102,7 +102,7 @@ class Gpt(nn.Module):
 
 
 class GptClassifier(nn.Module):
-    """A pre-trained GPT with a new classifier on its last real token, as transformers' `ForSequenceClassification`."""
+    """A pre-trained GPT with a new classifier on the last token, like transformers' `ForSequenceClassification`."""
 
     def __init__(self, encoder: Gpt, classifier: Classifier):
         super().__init__()
@@ -110,7 +110,7 @@ class GptClassifier(nn.Module):
         self.classifier = classifier
 
     def forward(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
-        """Token ids and the mask of real tokens, each (B, T) and padded on either side -> outputs (B, K).
+        """Token ids and the attention mask, each (B, T) and padded on either side -> outputs (B, K).
 
         `segments` is ignored: a GPT has no token types.
         """

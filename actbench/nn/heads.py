@@ -50,7 +50,7 @@ class MaskedLanguageModelHead(LanguageModelHead):
 
 
 class Pooler(nn.Module):
-    """BERT's pooler: a dense layer and an activation, which is a slot, on the state that stands for a text."""
+    """BERT's pooler: a linear layer and a configurable activation, applied to the state that represents a text."""
 
     def __init__(self, d_model: int, spec: ActivationSpec):
         super().__init__()
@@ -59,12 +59,12 @@ class Pooler(nn.Module):
         self.activation = activations.create(spec.name, width=d_model, **spec.options)
 
     def forward(self, hidden: Tensor) -> Tensor:
-        """(B, T, D) -> (B, D). It reads the first of the T states."""
+        """(B, T, D) -> (B, D). Only the first position is used."""
         return self.activation(self.dense(hidden[:, 0]))
 
 
 class Classifier(nn.Module):
-    """Dropout and a linear layer over the state that stands for a text. A GPT's has neither dropout nor a bias."""
+    """Dropout and a linear layer on the state that represents a text. A GPT's classifier has no dropout and no bias."""
 
     def __init__(self, d_model: int, n_outputs: int, dropout: float, *, bias: bool = True):
         super().__init__()

@@ -1,7 +1,7 @@
 """The blocks of the `hybrid` layout, in which ReBased tests recall (Aksenov et al. 2024, arXiv 2402.10644).
 
-A short convolution tells each token what came just before it. The attention above can then look up a value by its key.
-There are no feed-forward blocks, so what the model recalls is due to its attention.
+A short convolution mixes each token with the tokens just before it. The attention layer above can then look up a value
+by its key. There are no feed-forward blocks, so any recall is due to attention.
 
 Shapes: B batch, T time, D model width.
 """
@@ -17,7 +17,7 @@ TAPS = 3
 
 
 class ConvolutionBlock(nn.Module):
-    """x + conv(u) (W u + b) + u, where u = norm(x). The convolution is causal, and treats each channel apart."""
+    """x + conv(u) (W u + b) + u, where u = norm(x). The convolution is causal and depthwise."""
 
     def __init__(self, config: GptSection):
         super().__init__()
@@ -47,7 +47,7 @@ class AttentionBlock(nn.Module):
 
 
 def hybrid_layers(config: GptSection) -> nn.ModuleList:
-    """Convolution and attention in turn."""
+    """Returns alternating convolution and attention blocks."""
     layers = nn.ModuleList()
     for _ in range(config.n_layers // 2):
         layers.extend([ConvolutionBlock(config), AttentionBlock(config)])

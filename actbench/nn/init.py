@@ -1,6 +1,6 @@
-"""Initial weights, each tensor drawn from a generator keyed by (seed, its name).
+"""Initialises the weights. Each tensor is drawn from its own generator, seeded by (seed, the tensor's name).
 
-So two models that differ in one place agree, bit for bit, in every tensor that both have.
+So two models that differ in one component have bit-identical values in every tensor that they have in common.
 """
 
 import hashlib
@@ -13,7 +13,7 @@ from actbench.activations import Activation
 from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
-from actbench.nn.attention_start import start_attention, start_copying_heads
+from actbench.nn.attention_start import initialize_attention, initialize_copying_heads
 from actbench.nn.bert import Bert
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.gpt import Gpt
@@ -27,57 +27,62 @@ RESIDUAL_OUTPUTS = (".attention.output", ".feed_forward.down")
 
 @torch.no_grad()
 def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) -> None:
-    """Fills the weights of every linear layer and embedding; biases become zero, norms and activations stay.
+    """Initialises every linear layer and embedding. Biases are set to zero; norms and activations are left unchanged.
 
-    post and pre encoders: normal(init_std), as BERT. Decoders: the same, residual outputs divided by sqrt(2N), as
-    GPT-2 and PolyCom, unless `init_outputs` says otherwise; each expert has weights with its own key. deepnet: Xavier
-    with DeepNet's gain (8N)^(-1/4) on values, outputs and feed-forward. A BERT's `ffn_in_std` overrides the weights
-    into its feed-forward blocks, or as `as_released` those of all linear layers (see `_released_std`).
-    A BERT's `attention_start` and a decoder's `copying_heads` then change queries and keys (see attention_start.py).
+    A post-norm or pre-norm BERT uses normal(init_std), like the original. With deepnet, it uses Xavier initialisation,
+    with DeepNet's gain (8N)^(-1/4) on the value, output and feed-forward projections. `ffn_in_std` overrides the
+    standard deviation of its feed-forward input projections or, if it is `as_released`, of all its linear layers (see
+    `_released_std`).
+
+    A GPT uses normal(init_std), and divides its residual output projections by sqrt(2N) like GPT-2 and PolyCom, unless
+    `init_outputs` says otherwise. Each expert's weights have their own generator.
+
+    Finally, a BERT's `attention_start` and a GPT's `copying_heads` modify queries and keys (see attention_start.py).
     """
-    authored: set[nn.Module] = set()  # the parts of activations, which initialise themselves
+    self_initialized: set[nn.Module] = set()  # activations and their submodules initialise themselves
     for module in model.modules():
         if isinstance(module, Activation):
-            authored.update(module.modules())
+            self_initialized.update(module.modules())
     embeddings = {module.weight for module in model.modules() if isinstance(module, nn.Embedding)}
     is_deepnet = config.family == "bert" and config.norm_placement == "deepnet" and config.ffn_in_std != "as_released"
     for name, module in model.named_modules():
-        if module in authored:
+        if module in self_initialized:
             continue
         if isinstance(module, nn.Embedding):
             _normal(module.weight, config.weight_std, f"{name}.weight", seed)
         elif isinstance(module, CustomBlock):
-            _start_custom_block(module, name, config, seed)
+            _initialize_custom_block(module, name, config, seed)
         elif isinstance(module, ExpertLinear):
             for expert, weight in enumerate(module.weight):
                 _normal(weight, _linear_std(name, weight, config), f"{name}.weight.{expert}", seed)
         elif isinstance(module, nn.Conv1d):
-            for part, parameter in module.named_parameters():  # of the size that PyTorch gives them, the bias too
+            for part, parameter in module.named_parameters():  # with the variance of PyTorch's default, bias included
                 _normal(parameter, math.sqrt(1 / (3 * module.kernel_size[0])), f"{name}.{part}", seed)
         elif isinstance(module, nn.Linear):
             if is_deepnet and name.endswith(".qkv"):
                 for part, weight in zip("qkv", module.weight.chunk(3), strict=True):
                     gain = _deepnet_gain(config.n_layers) if part == "v" else 1.0
                     _normal(weight, _xavier(weight) * gain, f"{name}.weight.{part}", seed)
-            elif module.weight not in embeddings:  # a tied decoder shares the embedding's
+            elif module.weight not in embeddings:  # a tied output layer shares the embedding's weight
                 _normal(module.weight, _linear_std(name, module.weight, config), f"{name}.weight", seed)
             if module.bias is not None:
                 module.bias.zero_()
     if isinstance(model, Bert):
-        start_attention(model, config.attention_start)
+        initialize_attention(model, config.attention_start)
     elif isinstance(model, Gpt):
-        start_copying_heads(model)
+        initialize_copying_heads(model)
 
 
 def initialize_head(head: nn.Module, config: BertSection | GptSection, seed: int) -> None:
-    """Initialises the new head of a fine-tuning: normal(init_std), keyed by its seed."""
+    """Initialises a new fine-tuning head with normal(init_std), from the fine-tuning seed."""
     initialize(head, config.model_copy(update={"norm_placement": "post"}), seed)
 
 
-def _start_custom_block(custom: CustomBlock, name: str, config: BertSection | GptSection, seed: int) -> None:
-    """Starts a user's matrices and biases as FeedForward's, or a pair would differ in its initialisation too.
+def _initialize_custom_block(custom: CustomBlock, name: str, config: BertSection | GptSection, seed: int) -> None:
+    """Initialises a custom block's weights and biases like FeedForward's, so that paired runs do not differ in that.
 
-    That holds for those that the constructor draws. Values that it lists are part of a design, and stay.
+    This applies only to parameters that the block's constructor initialises randomly. Values that it sets explicitly
+    are part of the design, and are kept.
     """
     if config.family == "gpt" and config.init_outputs == "zero" and not learns_from_zero(custom.blueprint):
         config = config.model_copy(update={"init_outputs": "scaled"})
@@ -116,11 +121,12 @@ def _normal(tensor: Tensor, std: float, key: str, seed: int) -> None:
 
 
 def _released_std(name: str, weight: Tensor, config: BertSection) -> float:
-    """As in RAFT's released code (Fang et al. 2023, UKPLab/2022-RAFT), transformers_modified/modeling.py.
+    """Returns the standard deviation that RAFT's released code gives a linear layer.
 
-    It initialises every linear layer again with `init_std`, which undoes DeepNet's gains, except the FUSED ones, which
-    have a class of their own. These keep Xavier with DeepNet's gain before a feed-forward block's rational function
-    (0.0073 in BERT-base), and PyTorch's default, sqrt(1 / (3 fan_in)), elsewhere (0.0208).
+    That code (Fang et al. 2023, UKPLab/2022-RAFT, transformers_modified/modeling.py) re-initialises every linear layer
+    with `init_std`, which undoes DeepNet's gains. It misses the FUSED layers, which have a class of their own. They
+    keep Xavier with DeepNet's gain before a feed-forward block's rational function (0.0073 in BERT-base), and PyTorch's
+    default, sqrt(1 / (3 fan_in)), elsewhere (0.0208).
     """
     if not name.endswith(FUSED):
         return config.weight_std

@@ -1,4 +1,4 @@
-"""Cross-entropy over a large vocabulary without ever holding all its logits.
+"""Cross-entropy over a large vocabulary, without materialising all logits at once.
 
 A batch's logits are many times larger than anything else in a small model, and each pass over them goes through main
 memory. So the loss and its gradient are computed together, a few rows at a time (as in Liger-Kernel's fused linear
@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from torch.autograd.function import once_differentiable
 from torch.nn import functional as F
 
-MAX_LOGITS = 1 << 26  # at a time: 128 MB in bf16
+MAX_LOGITS = 1 << 26  # per chunk: 128 MB in bf16
 
 
 class CrossEntropy(nn.Module):
@@ -48,21 +48,21 @@ class Gradients(NamedTuple):
 
 
 class CrossEntropyChunk(nn.Module):
-    """The summed loss of some rows times `scale`, and its gradients; a module so that it can be compiled alone."""
+    """Computes a chunk's summed loss times `scale`, and its gradients. It is a module so it can be compiled alone."""
 
     def forward(
         self, hidden: Tensor, targets: Tensor, weight: Tensor, bias: Tensor | None, scale: float, into: Gradients
     ) -> Tensor:
         """`hidden` (R, D), `targets` (R,) -> the loss. Overwrites `into.hidden` and accumulates the other gradients.
 
-        Each exponential is computed once, for the normaliser and the gradient. Adding up the weight's gradient in here
-        saves a pass through memory.
+        Each exponential is computed once, for both the normaliser and the gradient. Accumulating the weight's gradient
+        here saves a pass through memory.
         """
-        product, at = F.linear(hidden, weight, bias), targets[:, None]
+        product, target_index = F.linear(hidden, weight, bias), targets[:, None]
         dtype, logits = product.dtype, product.float()
-        largest, target_logits = logits.amax(-1, keepdim=True), logits.gather(-1, at)
+        largest, target_logits = logits.amax(-1, keepdim=True), logits.gather(-1, target_index)
         exponentials = (logits - largest).exp_()
-        del product, logits  # frees their memory where this is not compiled
+        del product, logits  # frees their memory in eager mode
         normaliser = exponentials.sum(-1, keepdim=True)
         nats = (normaliser.log() + largest - target_logits).sum()
         # A logit's gradient is its scaled probability, minus `scale` for the target. Scattering the targets is faster
@@ -71,7 +71,7 @@ class CrossEntropyChunk(nn.Module):
         if into.bias is not None:
             into.bias.add_(probabilities.sum(0)).index_add_(0, targets, torch.full_like(target_logits[:, 0], -scale))
         d_targets = (target_logits - largest).exp() * (scale / normaliser) - scale
-        d_logits = probabilities.to(dtype).scatter_(-1, at, d_targets.to(dtype))  # autocast would cast it twice
+        d_logits = probabilities.to(dtype).scatter_(-1, target_index, d_targets.to(dtype))  # or autocast casts twice
         into.hidden.copy_(F.linear(d_logits, weight.t()))
         into.weight.add_(F.linear(d_logits.t(), hidden.t()))
         return nats * scale
@@ -87,7 +87,7 @@ class _WithGradient(torch.autograd.Function):
         )
         loss = torch.zeros((), device=hidden.device)
         device = hidden.device.type
-        if torch.is_autocast_enabled(device):  # once for all parts
+        if torch.is_autocast_enabled(device):  # cast once for all chunks
             weight = weight.to(torch.get_autocast_dtype(device))
         for rows, row_targets, d_rows in _chunks(hidden, weight, targets, into.hidden):
             # Not `+=`: torch 2.11 compiles a zero gradient for a result that was changed in place (pytorch#180642).
@@ -106,7 +106,8 @@ def _chunks(hidden: Tensor, weight: Tensor, *others: Tensor) -> Iterator[tuple[T
     """Splits `hidden` (N, D) and the other tensors into chunks of rows; `weight` is (V, D).
 
     A chunk has 4 D rows, capped at MAX_LOGITS logits. With fewer rows, accumulating the weight gradient would cost as
-    much as the logits. A compiler would trace each chunk anew, so it gets as few as the cap allows.
+    much as the logits. torch.compile would trace each chunk separately, so under compilation the chunks are as large as
+    the cap allows.
     """
     rows = max(1, MAX_LOGITS // len(weight))
     if not torch.compiler.is_compiling():

@@ -1,8 +1,8 @@
 """Chooses the library that multiplies fp32 matrices on a CPU.
 
-torch uses Intel's MKL, which runs at half speed on AMD's Zen 4 and 5. torch also contains oneDNN, which does not. The
-setting `fp32_precision = "bf16"` sends the products there, and *allows* oneDNN to round their inputs to bf16. oneDNN
-does so on processors with AMX, and keeps fp32 on these.
+torch uses Intel's MKL, which runs at half speed on AMD's Zen 4 and 5. torch also includes oneDNN, which does not. The
+setting `fp32_precision = "bf16"` sends matmuls to oneDNN, and *allows* it to round their inputs to bf16. oneDNN does
+round on processors with AMX, but keeps fp32 on Zen 4 and 5.
 """
 
 from collections.abc import Iterator
@@ -12,15 +12,16 @@ from typing import Any
 
 import torch
 
-MAX_ERROR = 1e-4  # of the test product against float64. fp32 is off by about 1e-5 there, and bf16 by 0.1
+MAX_ERROR = 1e-4  # limit on a test matmul's error against float64: fp32 has about 1e-5, and bf16 about 0.1
 _SETTINGS: Any = torch.backends.mkldnn.matmul  # type: ignore[attr-defined]
 
 
 @contextmanager
 def fastest_fp32_matmul() -> Iterator[None]:
-    """Multiplies the body's fp32 matrices with oneDNN, where that is faster than MKL and as accurate.
+    """Runs fp32 matmuls inside the `with` block on oneDNN, if that is faster than MKL and equally accurate.
 
-    The choice depends on the processor and the libraries, and never on a timing: a resumed run needs the same kernels.
+    The choice depends only on the processor and the libraries, never on a timing, because a resumed run must use the
+    same kernels.
     """
     if _onednn_is_faster() and _onednn_keeps_fp32():
         with _onednn():
@@ -30,7 +31,7 @@ def fastest_fp32_matmul() -> Iterator[None]:
 
 
 def compiles_each_shape(x: torch.Tensor) -> bool:
-    """Whether oneDNN multiplies this matrix. It generates code for each new shape, which outlasts a small product."""
+    """Whether matmuls of x run on oneDNN, whose code generation per new shape takes longer than a small matmul."""
     if x.device.type != "cpu":
         return False
     return x.dtype == torch.bfloat16 or _SETTINGS.fp32_precision == "bf16"
@@ -42,13 +43,13 @@ def cpu_has(capability: str) -> bool:
 
 
 def _onednn_is_faster() -> bool:
-    """Whether the processor is a Zen 4 or a later one: only AMD's have SSE4a."""
+    """Whether the processor is an AMD Zen 4 or later. Only AMD's processors have SSE4a."""
     return cpu_has("sse4a") and cpu_has("avx512_bf16") and not cpu_has("amx_bf16")
 
 
 @cache
 def _onednn_keeps_fp32() -> bool:
-    """Holds one product against float64, since a later oneDNN may use its permission to round."""
+    """Checks one matmul against float64, because a later version of oneDNN may round to bf16 here too."""
     generator = torch.Generator().manual_seed(0)
     left, right = torch.randn(2, 128, 128, generator=generator, dtype=torch.float32, device="cpu")
     with _onednn(), torch.autocast("cpu", enabled=False):

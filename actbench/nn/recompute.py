@@ -1,6 +1,6 @@
-"""Calls an activation so that, in a large model, the backward pass needs only its inputs.
+"""Checkpoints an activation function on large inputs, so that the backward pass stores only those inputs.
 
-Uncompiled, autograd keeps every intermediate result of a formula: for a RAF, 57 bytes an element.
+In eager mode, autograd stores every intermediate result of a formula: 57 bytes per element for a RAF.
 """
 
 import torch
@@ -9,12 +9,12 @@ from torch.utils.checkpoint import checkpoint
 
 from actbench.activations.base import UNSCALED, Activation
 
-CHUNK = 1 << 22  # elements that are computed at once; up to this many, speed matters more than memory
-BUILT_IN = "actbench.activations.functions."  # a user's own function may not give the same result twice
+CHUNK = 1 << 22  # elements per chunk; for smaller inputs, speed matters more than memory
+BUILT_IN = "actbench.activations.functions."  # only these are recomputed: user code may not be deterministic
 
 
 def activate(activation: Activation, *inputs: Tensor) -> Tensor:
-    """activation(*inputs), each (..., F). A large input is computed in chunks of rows, and again for the gradient."""
+    """Returns activation(*inputs), each (..., F). Large inputs are split into chunks, which are checkpointed."""
     x = inputs[0]
     if torch.compiler.is_compiling() or not x.requires_grad or x.numel() <= CHUNK or not _is_recomputed(activation):
         return activation(*inputs)
@@ -25,7 +25,7 @@ def activate(activation: Activation, *inputs: Tensor) -> Tensor:
 
 
 def _is_recomputed(activation: Activation) -> bool:
-    """Whether it is a built-in formula that draws nothing. One of torch's own kernels keeps only its input anyway."""
+    """Whether the activation is a deterministic built-in formula. A single torch kernel needs no checkpointing."""
     is_built_in = all(type(part).__module__.startswith(BUILT_IN) for part in activation.modules())
     is_one_kernel = activation.native_low_precision and activation.matched_scale == UNSCALED
     return is_built_in and not is_one_kernel and not activation.draws

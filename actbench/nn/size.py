@@ -19,27 +19,31 @@ from actbench.nn.kernels import EXACT_KEYS, chunk_length
 from actbench.nn.moe.experts import ExpertActivations, ExpertLinear
 from actbench.nn.width import GELU, activation_classes, flops, matrices, with_resized_blocks
 
-GROWING = ("tokens.", "positions.", "head.decoder.")  # parameters that grow with the vocabulary or the length
+EMBEDDING_PREFIXES = (
+    "tokens.",
+    "positions.",
+    "head.decoder.",
+)  # parameters that grow with the vocabulary or the length
 
 
 def size(config: BertSection | GptSection, vocab_size: int, length: int) -> dict[str, Any]:
-    """Parameters and FLOPs as JSON data, and their ratio to the same model with GELU.
+    """Returns the parameter and FLOP counts as JSON data, with their ratios to the same model with GELU.
 
-    `non_embedding_parameters` leave out those whose number grows with the vocabulary or the length. With experts,
-    `active_parameters` are those that one token uses. `flops_per_token` counts matrix products, forward and backward;
-    the feed-forward blocks' ratio counts the forward pass with activations. Raises BadInput when an activation cannot
-    have its width.
+    `non_embedding_parameters` excludes the parameters whose number grows with the vocabulary or the length. With
+    experts, `active_parameters` counts the parameters that one token uses. `flops_per_token` counts the matmuls of the
+    forward and backward passes. The feed-forward blocks' FLOP ratio counts the forward pass, including the activations.
+    Raises BadInput if an activation does not work at its width.
     """
-    return dict(_counted(config, vocab_size, length, activation_classes(config)))
+    return dict(_cached_size(config, vocab_size, length, activation_classes(config)))
 
 
 def with_gelu(config: BertSection | GptSection) -> BertSection | GptSection:
-    """The same model with GELU in the place of every activation, and with softmax in attention."""
+    """Returns the config with GELU in place of every activation, and with softmax attention."""
     return config.model_copy(update={"activation": GELU, "activation_overrides": (), "attention": "softmax"})
 
 
 @functools.lru_cache  # a study calls this for every run
-def _counted(config: BertSection | GptSection, vocab_size: int, length: int, classes: Any) -> dict[str, Any]:
+def _cached_size(config: BertSection | GptSection, vocab_size: int, length: int, classes: Any) -> dict[str, Any]:
     gelu = with_gelu(config)
     with torch.device("meta"), _WithoutInitialization():
         model = skeleton(config, vocab_size, length)
@@ -50,24 +54,24 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
         experts = sum(count_of(part) for part in model.modules() if isinstance(part, ExpertLinear | ExpertActivations))
         per_expert = experts // moe.experts  # in all layers together
         counts["active_parameters"] = parameters - per_expert * (moe.experts - moe.top_k)
-    growing = sum(p.numel() for name, p in model.named_parameters() if name.startswith(GROWING))
+    n_embedding = sum(p.numel() for name, p in model.named_parameters() if name.startswith(EMBEDDING_PREFIXES))
     facts: dict[str, Any] = {
         **counts,
-        "non_embedding_parameters": parameters - growing,
+        "non_embedding_parameters": parameters - n_embedding,
         "activation_parameters": sum(p.numel() for p in activation_parameters(model)),
         "parameters_ratio_to_gelu": parameters / count_of(gelu_model),
         "flops_per_token": _flops_per_token(config, model, length),
     }
     if config.has_feed_forward:
         ffn_widths = _widths(model)
-        if not has_custom_block(config):  # which may have any width inside
+        if not has_custom_block(config):  # a custom block may use any inner width
             facts["d_ff"] = ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths
         facts["ffn_flops_ratio_to_gelu"] = _ffn_flops(config, model) / _ffn_flops(gelu, gelu_model)
     return facts
 
 
 class _WithoutInitialization(TorchFunctionMode):
-    """Skips the functions of `nn.init`. On the meta device they do nothing but import the compiler, for a second."""
+    """Skips the functions of `nn.init` on the meta device, where they only waste a second importing the compiler."""
 
     def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
@@ -79,7 +83,7 @@ class _WithoutInitialization(TorchFunctionMode):
 
 
 def count_of(model: nn.Module) -> int:
-    """The number of its parameters."""
+    """Returns the number of parameters in the model."""
     return sum(parameter.numel() for parameter in model.parameters())
 
 
@@ -89,12 +93,12 @@ def _widths(model: Any) -> list[int]:
 
 
 def _flops_per_token(config: BertSection | GptSection, model: nn.Module, length: int) -> float:
-    """Forward and backward: 6 per weight, 12 T D per layer for attention (Chowdhery et al. 2022, appendix B).
+    """Counts training FLOPs per token: 6 per weight, 12 T D per attention layer (Chowdhery et al. 2022, appendix B).
 
-    Only matrices count, and only a token's active experts. BERT's head, and its last block except for the qkv
+    Only weight matrices count, and only a token's active experts. BERT's head, and its last block except for the qkv
     projection, run at masked positions only; its pooler is unused in pre-training.
     """
-    attention = 12.0 * _attended(config, length) * config.d_model
+    attention = 12.0 * _keys_per_query(config, length) * config.d_model
     weights = matrices(model, config)
     if not isinstance(config, BertSection):
         n_attentions = sum(isinstance(module, Attention) for module in model.modules())
@@ -107,8 +111,8 @@ def _flops_per_token(config: BertSection | GptSection, model: nn.Module, length:
     return layers_per_token * attention + 6.0 * weights_per_token
 
 
-def _attended(config: BertSection | GptSection, length: int) -> int:
-    """The keys that a query is multiplied with. A kernel's state costs as much as one key for each of its features."""
+def _keys_per_query(config: BertSection | GptSection, length: int) -> int:
+    """Returns the effective number of keys per query. In linear attention, each feature costs as much as one key."""
     d_head = config.d_model // config.n_heads
     chunk = chunk_length(d_head)
     if config.attention == "softmax" or length <= chunk:
@@ -117,7 +121,7 @@ def _attended(config: BertSection | GptSection, length: int) -> int:
 
 
 def _ffn_flops(config: BertSection | GptSection, model: nn.Module) -> float:
-    """The forward FLOPs of all feed-forward blocks for a token, with their activations."""
+    """Returns the forward FLOPs per token of all feed-forward blocks, including their activations."""
     specs = placement(with_resized_blocks(config)).values()
     blocks = Counter(zip(specs, _widths(model), strict=False))  # a BERT's pooler comes last
     return sum(count * flops(config, spec, width) for (spec, width), count in blocks.items())

@@ -1,6 +1,7 @@
 """Chooses feed-forward widths so that blocks with different activations match in parameters or FLOPs.
 
-D is the model's width, F a block's: D -> F -> D in two matrices, and a third D -> F where the activation is gated.
+D is the model's width, and F a block's inner width. A block has two linear layers, D -> F and F -> D, and a third, D ->
+F, if its activation is gated.
 """
 
 import bisect
@@ -30,26 +31,27 @@ from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import ExpertLinear
 
 GELU = ActivationSpec(name="gelu")
-WIDE = 3200  # from this width up, rounding to a multiple of 64 is off by at most 1 %
+WIDE = 3200  # from this width up, rounding to a multiple of 64 is off by at most 1%
 
 
 def widths(config: BertSection | GptSection) -> dict[str, int]:
-    """The width that the activation of every slot sees: F in a block, D in the pooler.
+    """Returns the input width of the activation at every site: F in a feed-forward block, D in the pooler.
 
-    Raises BadInput, naming the slot, when its activation cannot have that width.
+    Raises BadInput, naming the site, if its activation does not work at that width.
     """
     classes: tuple[type, ...] = ()
-    with suppress(BadInput):  # `_widths` raises it again, with the slot's name
+    with suppress(BadInput):  # `_widths` raises it again, with the name of the site
         classes = activation_classes(config)
     return dict(_widths(config, classes))
 
 
 def activation_classes(config: BertSection | GptSection) -> tuple[type, ...]:
-    """Returns the class of every slot's activation, as a key for caches: an edit of a user's file makes new ones."""
+    """Returns the activation class at every site. It serves as a cache key: editing a user's file gives new classes."""
     return tuple(activations.get(spec.name) for spec in placement(config).values())
 
 
-# Finding the widths builds activations, and so runs a user's code. Once the model is built, that must not happen again.
+# Cached, because finding the widths builds activations. That runs a user's code, which must not happen again once the
+# model is built.
 @functools.lru_cache
 def _widths(config: BertSection | GptSection, classes: tuple[type, ...]) -> dict[str, int]:
     known: dict[str, int] = {}  # most layers have the same activation
@@ -64,7 +66,7 @@ def _widths(config: BertSection | GptSection, classes: tuple[type, ...]) -> dict
 
 
 def _tested_width(config: BertSection | GptSection, spec: ActivationSpec, slot: str) -> int:
-    """The slot's width. Raises BadInput unless its activation works there."""
+    """Returns the width for this site. Raises BadInput if the activation does not work at that width."""
     if spec.is_block:
         create_with(spec.name, spec.options, config.d_model)
         return ffn_width(config, spec)
@@ -79,28 +81,28 @@ def _in_slot(problem: Problem, slot: str) -> Problem:
 
 
 def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
-    """The F at which the block best matches the parameters, or the FLOPs, of a GELU block of width d_ff.
+    """Returns the width F at which the block best matches the parameters, or FLOPs, of a GELU block of width d_ff.
 
-    F is d_ff, or else a multiple of 64 (of 8 if 64 could be off by more than 1 %) and of the number of channel groups
-    that share coefficients. Raises BadInput when the activation cannot be built.
+    F is either d_ff, or a multiple of both 64 (8, if 64 could be off by more than 1%) and the number of channel groups
+    that share coefficients. Raises BadInput if the activation cannot be built.
     """
     if config.ffn_width == "fixed":
         return config.d_ff
-    spec = _decided(config, spec)
+    spec = _with_resize_option(config, spec)
     cost = parameters if config.ffn_width == "matched" else flops
     target = cost(config, GELU, config.d_ff)
     cls = activations.get(spec.name)
     gated = is_gated(cls, spec.options)
     fixed = None if spec.is_block else cls.fixed_width(spec.options)
     if fixed is not None:
-        if abs(cost(config, spec, fixed) / target - 1) <= max(0.01, 4 / fixed):  # as near as a multiple of 8
+        if abs(cost(config, spec, fixed) / target - 1) <= max(0.01, 4 / fixed):  # the error of rounding to 8
             return fixed
         d_ff = 3 * fixed // 2 if gated else fixed
         message = f"works only at a width of {fixed}, and the block needs another"
         hint = f"set model.d_ff={d_ff}, or take `width` in __init__"
         raise BadInput(Problem(message, key=spec.name, hint=hint))
 
-    # Both costs are affine in F, so two widths give the line on which the target is found.
+    # Both costs are affine in F, so two widths determine the line, which is then solved for the target.
     groups = activations.groups(spec.options)
     low = groups * config.d_ff
     at_low = cost(config, spec, low)
@@ -115,14 +117,15 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
         choices.insert(0, config.d_ff)
     width = min(choices, key=lambda width: abs(width - ideal))
     if spec.is_block and AS_RELEASED not in spec.options:
-        return _refined(width, lambda width: cost(config, spec, width) / target - 1, config)
+        return _refine_width(width, lambda width: cost(config, spec, width) / target - 1, config)
     return width
 
 
-def _refined(width: int, excess: Callable[[int], float], config: BertSection | GptSection) -> int:
-    """Searches in finer steps where a user's block is not matched at that width.
+def _refine_width(width: int, excess: Callable[[int], float], config: BertSection | GptSection) -> int:
+    """Searches in finer steps for a better width, if a custom block's cost misses the target at `width`.
 
-    Its cost may not be affine in F, and a unit of many experts, or of a KAN, costs many times what GELU's does.
+    A custom block's cost may not be affine in F. And with many experts, or in a KAN, one hidden unit costs many times
+    as much as in a GELU block.
     """
     excess = functools.cache(excess)
     with suppress(BadInput):  # the block does not work at every width
@@ -137,46 +140,50 @@ def _refined(width: int, excess: Callable[[int], float], config: BertSection | G
 
 
 def block_tolerance(config: BertSection | GptSection) -> float:
-    """The share by which a user's block may miss GELU's size: as much as SwiGLU's may, with a multiple of 8."""
+    """Returns the relative size mismatch allowed for a custom block: what rounding to 8 can cause for SwiGLU."""
     return max(0.01, 6 / config.d_ff)
 
 
 def matched_block(config: BertSection | GptSection, spec: ActivationSpec) -> CustomBlock:
-    """A user's whole block, at the width that it has in this model. Raises BadInput."""
-    return cast(CustomBlock, make_feed_forward(config, _decided(config, spec), ffn_width(config, spec)))
+    """Builds a user's custom block at the width that it has in this model. Raises BadInput."""
+    return cast(CustomBlock, make_feed_forward(config, _with_resize_option(config, spec), ffn_width(config, spec)))
 
 
 def matched_parameters(config: BertSection | GptSection, spec: ActivationSpec) -> int:
-    """The parameters of one block, at the width that it has in this model. Raises BadInput."""
-    return parameters(config, _decided(config, spec), ffn_width(config, spec))
+    """Returns the parameter count of one block, at the width that it has in this model. Raises BadInput."""
+    return parameters(config, _with_resize_option(config, spec), ffn_width(config, spec))
 
 
 def is_matched(config: BertSection | GptSection, spec: ActivationSpec) -> bool:
-    """Whether the block has the cost of GELU's in this model, within the `block_tolerance`. Raises BadInput."""
+    """Whether the block costs the same as this model's GELU block, within `block_tolerance`. Raises BadInput."""
     cost = parameters if config.ffn_width == "matched" else flops
-    ratio = cost(config, _decided(config, spec), ffn_width(config, spec)) / cost(config, GELU, config.d_ff)
+    block_cost = cost(config, _with_resize_option(config, spec), ffn_width(config, spec))
+    ratio = block_cost / cost(config, GELU, config.d_ff)
     return abs(ratio - 1) <= block_tolerance(config)
 
 
 def with_resized_blocks(config: BertSection | GptSection, resize: bool = True) -> BertSection | GptSection:
-    """The model with this value of the option RESIZE in each block that `needs_resizing`."""
-    return with_layer_specs(config, lambda spec: _decided(config, spec, resize))
+    """Returns the config with the option RESIZE set to `resize` in each block that `needs_resizing`."""
+    return with_layer_specs(config, lambda spec: _with_resize_option(config, spec, resize))
 
 
-def _decided(config: BertSection | GptSection, spec: Spec, resize: bool = True) -> Spec:
+def _with_resize_option(config: BertSection | GptSection, spec: Spec, resize: bool = True) -> Spec:
     in_slot = spec.spec if isinstance(spec, ActivationOverride) else spec
     return spec.model_copy(update={RESIZE: resize}) if needs_resizing(config, in_slot) else spec
 
 
 def needs_resizing(config: BertSection | GptSection, spec: ActivationSpec) -> bool:
-    """Whether a user's block is matched only if its defaults are replaced, and its options leave that open."""
+    """Whether a custom block matches GELU's cost only if its default sizes are overridden.
+
+    False if the options already decide this.
+    """
     if not spec.is_block or config.ffn_width == "fixed" or spec.options.keys() & {RESIZE, AS_RELEASED}:
         return False
-    in_first_layer = spec.model_copy(update=dict.fromkeys(LAYER_INDICES & spec.options.keys(), 0))  # it decides for all
+    in_first_layer = spec.model_copy(update=dict.fromkeys(LAYER_INDICES & spec.options.keys(), 0))  # layer 0 decides
     try:
         cls: type = activations.get(spec.name)
         return _needs_resizing(config, in_first_layer, cls)
-    except BadInput:  # it is built as it is written, which reports any error
+    except BadInput:  # the block is then built unchanged, which reports the error
         return False
 
 
@@ -184,21 +191,21 @@ def needs_resizing(config: BertSection | GptSection, spec: ActivationSpec) -> bo
 def _needs_resizing(config: BertSection | GptSection, spec: ActivationSpec, cls: type) -> bool:
     if size_settings(cls, spec.options, "option") or not size_settings(cls, spec.options, "default"):
         return False
-    as_written, resized = (spec.model_copy(update={RESIZE: resize}) for resize in (False, True))
-    return not is_matched(config, as_written) and is_matched(config, resized)
+    unchanged, resized = (spec.model_copy(update={RESIZE: resize}) for resize in (False, True))
+    return not is_matched(config, unchanged) and is_matched(config, resized)
 
 
 def excess_parameters(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> float:
-    """The share by which a matched block has more parameters than GELU's; 0 if rounding its width explains that.
+    """Returns the fraction by which a matched block has more parameters than GELU's, or 0 if rounding explains it.
 
-    Matching fails for an activation with a matrix of its own, whose parameters are not affine in F.
+    Matching fails for an activation that has its own weight matrix, because its parameter count is not affine in F.
     """
     excess = parameters(config, spec, width) / parameters(config, GELU, config.d_ff) - 1
     return excess if config.ffn_width == "matched" and excess > max(0.01, 4 / width) else 0.0
 
 
 def parameters(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> int:
-    """The parameters of one block: matrices, biases and coefficients; with experts, all of them and the router."""
+    """Counts one block's parameters: weights, biases and coefficients, including all experts and their router."""
     with torch.device("meta"):
         return sum(parameter.numel() for parameter in make_feed_forward(config, spec, width).parameters())
 
@@ -215,7 +222,7 @@ def flops(config: BertSection | GptSection, spec: ActivationSpec, width: int) ->
 
 
 def matrices(model: nn.Module, config: BertSection | GptSection) -> dict[str, int]:
-    """The number of weights of every matrix, by name; for experts, only the weights active per token."""
+    """Returns the number of elements in every weight matrix, by name. For experts, only those active per token."""
     counts = {}
     for name, module in model.named_modules():
         if isinstance(module, ExpertLinear):

@@ -103,7 +103,7 @@ def test_the_recipe_learns_to_copy_and_would_not_with_ordinary_heads(tmp_path):
         (["model.recency_bias=false", "model.attention=based"], "copying_heads 2 needs attention: softmax"),
         (["model.layout=gpt2"], "copying_heads: only with layout llama"),
         (["batch.separate_documents=true"], "batch.echo copies across documents"),
-        (["corpus={source: recall, pairs: 4}"], "batch.echo is for a text"),
+        (["corpus={source: recall, pairs: 4}"], "batch.echo needs a text corpus"),
     ],
 )
 def test_what_cannot_copy_is_refused_by_name(changes, message):

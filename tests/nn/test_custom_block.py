@@ -115,7 +115,7 @@ def test_try_finds_a_pasted_gelu_block_equal_to_gelu(block, tiny_recipe, monkeyp
     run = Run(next(Path("runs").glob("*-bare-s0-*")))
     assert load(run).layers[0].feed_forward.block.module.last.any()
     assert "no curve" in command("plot", "activations", run.id, "-o", "curve.svg", check=2).stderr
-    assert "whole block" in command("analyze", "activity", run.id, check=2).stderr
+    assert "custom feed-forward block" in command("analyze", "activity", run.id, check=2).stderr
     command("runs", "show", run.id)
 
 

@@ -89,9 +89,11 @@ def test_a_bert_ignores_padding_and_sees_later_tokens(kernel):
     tokens = ids(batch=2, time=LONG)
     real = torch.arange(LONG) < torch.tensor([[LONG], [11]])
     alone = model.encode(tokens[1:, :11])
-    torch.testing.assert_close(model.encode(tokens, real=real)[1:, :11], alone, **CLOSE)
+    torch.testing.assert_close(model.encode(tokens, attention_mask=real)[1:, :11], alone, **CLOSE)
     first = torch.zeros(2, 1, dtype=torch.int64)
-    torch.testing.assert_close(model.encode(tokens, real=real, at=first)[1:], alone[:, :1], **CLOSE)
+    torch.testing.assert_close(
+        model.encode(tokens, attention_mask=real, query_positions=first)[1:], alone[:, :1], **CLOSE
+    )
     assert not torch.allclose(model.encode(tokens[1:, :5]), alone[:, :5], atol=1e-3)
 
 

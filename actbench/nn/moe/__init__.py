@@ -1,1 +1,1 @@
-"""A mixture of experts in the place of a feed-forward block: the experts, and the router that chooses among them."""
+"""A mixture of experts that replaces a feed-forward block: the experts, and the router that chooses among them."""

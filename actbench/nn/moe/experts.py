@@ -1,4 +1,4 @@
-"""A mixture of experts in the place of a feed-forward block, as OLMoE (Muennighoff et al. 2024, arXiv 2409.02060).
+"""A mixture of experts that replaces a feed-forward block, as in OLMoE (Muennighoff et al. 2024, arXiv 2409.02060).
 
 Every token goes to K of E experts. Rows are sorted by expert, so that none has to be dropped or padded.
 
@@ -26,7 +26,7 @@ from actbench.nn.recompute import activate
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 ALIGNMENT = 16  # torch's grouped matmul needs each row's size in bytes to be a multiple of this
-MIN_CAPABILITY = (8, 0)  # and a GPU of this compute capability: an A100, an RTX 30 or a newer one
+MIN_CAPABILITY = (8, 0)  # it also needs this compute capability: an A100, an RTX 30 or newer
 
 
 class MixtureOfExperts(nn.Module):
@@ -66,7 +66,7 @@ class MixtureOfExperts(nn.Module):
 
 
 class ExpertActivations(nn.Module):
-    """An activation for each expert: the same function with coefficients of its own."""
+    """One activation per expert: the same function, with separate coefficients."""
 
     def __init__(self, experts: list[Activation]):
         super().__init__()
@@ -74,7 +74,7 @@ class ExpertActivations(nn.Module):
 
     def forward(self, ends: Tensor, *inputs: Tensor) -> Tensor:
         """(R, F) -> (R, F); expert e's rows end before `ends[e]`."""
-        # The number of an expert's rows changes with every batch, and each number would be compiled anew.
+        # An expert's row count changes with every batch, and each new count would cause a recompilation.
         return _uncompiled(self._by_expert)(ends, *inputs)
 
     def _by_expert(self, ends: Tensor, *inputs: Tensor) -> Tensor:
@@ -84,9 +84,10 @@ class ExpertActivations(nn.Module):
 
 
 def _sorted(experts: Tensor, n_experts: int) -> tuple[Tensor, Tensor, Tensor]:
-    """Sorts the choices (N, K) of all tokens by expert.
+    """Sorts the expert assignments (N, K) of all tokens by expert.
 
-    order (R,): the choice at each row. places (R,): the row of each choice. ends (E,): where each expert's rows end.
+    Returns `order` (R,), the assignment in each sorted row; `places` (R,), the sorted row of each assignment; and
+    `ends` (E,), where each expert's rows end.
     """
     ascending, order = experts.flatten().sort(stable=True)
     places = torch.empty_like(order).scatter_(0, order, torch.arange(len(order), device=order.device))
@@ -95,7 +96,7 @@ def _sorted(experts: Tensor, n_experts: int) -> tuple[Tensor, Tensor, Tensor]:
 
 
 def _uncompiled(function: Function) -> Function:
-    """The function, kept out of the graph that is being compiled.
+    """Returns the function, excluded from the graph if it is being compiled.
 
     As a decorator, `torch.compiler.disable` would import the compiler into every command, which takes a second.
     """
@@ -103,7 +104,7 @@ def _uncompiled(function: Function) -> Function:
 
 
 class _Permute(torch.autograd.Function):
-    """x[order], where `places` is the inverse permutation; torch's backward pass would add rows up one by one."""
+    """x[order], with a backward pass that gathers by the inverse permutation `places`. torch's adds rows one by one."""
 
     @staticmethod
     def forward(ctx: Any, x: Tensor, order: Tensor, places: Tensor) -> Tensor:
@@ -154,7 +155,7 @@ def grouped_linear_gradients(grad: Tensor, x: Tensor, weight: Tensor, ends: Tens
     if _has_kernel(x, weight):
         offsets = ends.int()
         d_weight = F.grouped_mm(grad.t(), x, offs=offsets)
-        empty = ends.diff(prepend=ends.new_zeros(1)) == 0  # some GPUs leave these unwritten: pytorch issue 172439
+        empty = ends.diff(prepend=ends.new_zeros(1)) == 0  # some GPUs skip empty experts: pytorch issue 172439
         return F.grouped_mm(grad, weight, offs=offsets), d_weight.masked_fill_(empty[:, None, None], 0.0)
     d_x, d_weight = torch.empty_like(x), torch.empty_like(weight)
     for expert, (rows, wider, offset) in enumerate(_groups(x, ends)):
@@ -189,8 +190,8 @@ grouped_linear.register_autograd(_backward, setup_context=_save_inputs)
 def _groups(x: Tensor, ends: Tensor) -> Iterator[tuple[slice, slice, int]]:
     """Yields, per expert, its rows of x (R, I), a wider range to multiply, and the offset of its rows in that range.
 
-    Where each new shape of a product is costly, the range is extended into neighbouring rows until its length is a
-    multiple of ROWS.
+    Where each new matmul shape is costly, the range is extended into neighbouring rows until its length is a multiple
+    of ROWS.
     """
     multiple = ROWS if compiles_each_shape(x) else 1
     for begin, end in pairwise([0, *ends.tolist()]):

@@ -1,4 +1,4 @@
-"""Which experts each token goes to, and the losses that keep the experts evenly loaded.
+"""The router, which assigns tokens to experts, and the auxiliary losses that keep the experts evenly loaded.
 
 Shapes: N tokens, D model width, E experts, K experts per token.
 """
@@ -30,8 +30,8 @@ class Routing(NamedTuple):
 class Decision(NamedTuple):
     """A router's statistics on a batch, from which its losses are computed.
 
-    load (E,): the fraction of the choices that fell on each expert, without gradient. probability (E,): each expert's
-    mean probability. router_z (): the mean squared logsumexp of the logits.
+    `load` (E,) is the fraction of the assignments that went to each expert, without gradient. `probability` (E,) is
+    each expert's mean probability. `router_z` () is the mean squared logsumexp of the logits.
     """
 
     load: Tensor
@@ -42,7 +42,7 @@ class Decision(NamedTuple):
 class Router(nn.Linear):
     """Sends each token to the K experts of highest probability, in fp32; no token is dropped."""
 
-    decision: Decision | None = None  # of the last forward pass in training
+    decision: Decision | None = None  # from the last forward pass in training
 
     def __init__(self, d_model: int, moe: MoeSection):
         super().__init__(d_model, moe.experts, bias=False)
@@ -94,7 +94,7 @@ def with_router_losses(
 
 
 def take_decisions(model: nn.Module) -> dict[Router, Decision]:
-    """Each router's decision in the last forward pass in training; removes them from the routers."""
+    """Returns each router's statistics from the last forward pass in training, and clears them in the routers."""
     decisions = {}
     for module in model.modules():
         if isinstance(module, Router) and module.decision is not None:
@@ -104,9 +104,10 @@ def take_decisions(model: nn.Module) -> dict[Router, Decision]:
 
 @contextlib.contextmanager
 def watch_routers(model: nn.Module) -> Iterator[dict[str, Tensor]]:
-    """Yields sums over the tokens that each layer routes within the block. Not for compiled code.
+    """Yields a dict that accumulates each layer's routing statistics inside the `with` block. Needs eager mode.
 
-    A layer's sums are (3 + 2 E,): tokens, entropy, squared logsumexp, then each expert's choices and probability.
+    A layer's entry (3 + 2 E,) holds sums over its tokens: their count, the entropy, the squared logsumexp, then each
+    expert's number of assignments, then each expert's probability.
     """
     sums: dict[str, Tensor] = {}
 
@@ -128,7 +129,7 @@ def watch_routers(model: nn.Module) -> Iterator[dict[str, Tensor]]:
 
 
 def layer_statistics(sums: Tensor) -> dict[str, Any]:
-    """JSON data from a layer's sums: each expert's load, the entropy in nats, and the losses."""
+    """Converts a layer's sums to JSON data: each expert's load, the entropy in nats, and the losses."""
     tokens, entropy, router_z = sums[:3].tolist()
     choices, probability = sums[3:].chunk(2)
     load = choices / choices.sum()
@@ -142,7 +143,7 @@ def layer_statistics(sums: Tensor) -> dict[str, Any]:
 
 
 def model_statistics(layers: list[dict[str, Any]]) -> dict[str, Any]:
-    """JSON data over all layers' statistics; `busiest_expert` is the largest load relative to a uniform one."""
+    """Aggregates all layers' statistics as JSON data. `busiest_expert` is the largest load over the uniform load."""
     return {
         **{key: fmean(layer[key] for layer in layers) for key in (*ROUTER_LOSSES, "router_entropy")},
         "busiest_expert": max(max(layer["load"]) * len(layer["load"]) for layer in layers),
