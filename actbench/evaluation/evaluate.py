@@ -29,11 +29,11 @@ class EvaluationFacts(TypedDict):
     analysis: NotRequired[AnalysisRecord]
     task: NotRequired[TaskRecord]
     data: DataRecord
-    hardware: NotRequired[Batching]  # if the user can choose it
+    hardware: NotRequired[Batching]  # only if the user can choose the batch size
 
 
-class Learned(TypedDict, total=False):
-    """Sections that replace those of the planned record, because only measuring tells all about them."""
+class MeasuredSections(TypedDict, total=False):
+    """Sections of run.json that are fully known only after measuring. They replace those of the planned record."""
 
     task: TaskRecord
     data: DataRecord
@@ -44,16 +44,16 @@ class Result:
     """A run's summary, further sections of its run.json, and its files by name: text, or JSON data."""
 
     summary: Summary
-    record: Learned = field(default_factory=Learned)
+    record: MeasuredSections = field(default_factory=MeasuredSections)
     files: Mapping[str, object] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
 class Evaluation(PlannedRun):
-    """A measurement of a finished run, by a function that takes its model.
+    """A planned measurement of a finished run. `measure` takes that run's model, and returns the result.
 
-    The result depends only on `identity` and the parent's files in `reads`; evaluations that agree on both share one
-    run in the folder `runs`. `record` goes into that run's run.json.
+    The result depends only on `identity` and on the parent's files named in `reads`. Evaluations that agree on both
+    share one run in the folder `runs`. `record` goes into that run's run.json.
     """
 
     parent: Run
@@ -72,9 +72,9 @@ class Evaluation(PlannedRun):
 
 
 def evaluate(evaluations: Iterable[Evaluation]) -> Iterator[Run]:
-    """Measures what has no result yet, and yields the runs that hold the results.
+    """Performs the evaluations that have no stored result, and yields the run that holds each evaluation's result.
 
-    A failure does not stop the other evaluations. It is raised at the end: BadInput for unusable text or weights,
+    A failure does not stop the other evaluations, and is raised at the end: BadInput for unusable data or weights,
     RunFailed for a non-finite result.
     """
     model_of = lru_cache(maxsize=1)(load_on_device)  # consecutive evaluations of a model load it once

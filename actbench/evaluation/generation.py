@@ -1,4 +1,4 @@
-"""Text generation with a decoder: greedy, or sampled at a temperature."""
+"""Text generation with a GPT: greedy decoding, or sampling with a temperature."""
 
 from collections.abc import Sequence
 
@@ -28,7 +28,7 @@ def complete(
         if token in scorer.stops:
             break
         tokens.append(token)
-        whole = scorer.tokenizer.decode(tokens)  # alone, the continuation may lose its first space
+        whole = scorer.tokenizer.decode(tokens)  # decoded alone, the continuation may lose its first space
         if whole.startswith(prompt):
             text = whole.removeprefix(prompt)
         else:

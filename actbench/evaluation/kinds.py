@@ -1,4 +1,4 @@
-"""Refuses a run of the wrong kind. Commands do that first, because this needs only its record, and no torch."""
+"""Checks that a run is of the right kind. Commands call these first, because they need only run.json, not torch."""
 
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
@@ -6,7 +6,7 @@ from actbench.store.archive import WEIGHTS
 
 
 def check_trained(run: Run) -> None:
-    """Raises BadInput for a run that only measures another, and so has no activations of its own."""
+    """Raises BadInput for an evaluation or analysis run, which has no model or activations of its own."""
     if not run.is_training:
         raise BadInput(Problem(f"{run.id} has trained no model", hint=f"name its parent, {run.parent_id}"))
 
@@ -25,16 +25,16 @@ def check_pretrained(run: Run) -> None:
 
 
 def check_decoder(run: Run) -> Run:
-    """Returns the run. Raises BadInput unless it is a finished pre-training run of a decoder."""
+    """Returns the run. Raises BadInput unless it is a finished pre-training run of a GPT."""
     if run.kind == "pretrain" and run.info["recipe"]["model"]["family"] != "gpt":
         hint = "give a run of family gpt; to score a BERT on tasks: actbench finetune"
-        raise BadInput(Problem(f"{run.id} is a BERT, and this needs a decoder", hint=hint))
+        raise BadInput(Problem(f"{run.id} is a BERT, and this needs a GPT", hint=hint))
     check_pretrained(run)
     return run
 
 
 def check_keeps_weights(run: Run) -> None:
-    """Raises BadInput unless the run is a finished fine-tuning that keeps its weights."""
+    """Raises BadInput unless the run is a finished fine-tuning run that kept its weights."""
     if run.kind != "finetune":
         raise BadInput(Problem(f"{run.id} is not a fine-tuned run", hint="fine-tune it with --keep-weights"))
     if run.manifest is None:

@@ -55,10 +55,10 @@ def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
     else:
         tokenizer = load_tokenizer(run.file(TOKENIZER))
         start, end, padding, _ = special_tokens(tokenizer)
-        record(tokenizer, None)  # `transformers` keeps them in files of its own
+        record(tokenizer, None)  # `transformers` stores the special tokens in its own files
         if not run.imported and run.recipe.start is None:  # trained from scratch: every text follows an end token
             start = end
-        if not run.imported and tokenizer.encode("").ids:  # it was trained without these
+        if not run.imported and tokenizer.encode("").ids:  # the model was trained without these added tokens
             tokenizer.post_processor = None
         specials = {name: token for name, token in (("bos", start), ("eos", end), ("pad", padding)) if token}
     segments = ["token_type_ids"] if "cls" in specials else []
@@ -71,7 +71,7 @@ def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
 
 
 def start_tokens(run: Run) -> list[int]:
-    """Returns the tokens before every text of a published decoder, such as Llama's <s>. Training here adds none."""
+    """Returns the tokens that an imported GPT puts before every text, such as Llama's <s>. Other runs have none."""
     if not run.imported:
         return []
     encoded = load_tokenizer(run.file(TOKENIZER)).encode("a")
@@ -99,7 +99,7 @@ def task_record(task: Task) -> TaskRecord:
 
 
 def settings_of(run: Run) -> FinetuneSettings:
-    """Returns the settings of a fine-tuned run. Raises BadInput for what another version of actbench recorded."""
+    """Returns a fine-tuned run's settings. Raises BadInput if this version of actbench cannot read them."""
     section = SquadSettings if run.info["task"]["kind"] == "spans" else FinetuneSettings
     return read_recorded_settings(run.info["finetune"], section, str(run.folder / "run.json"))
 
@@ -115,7 +115,7 @@ def device_of(run: Run) -> str:
 
 
 def load(run: Run) -> Bert | Gpt:
-    """Returns a pre-trained run's model. Raises BadInput for another run, and for weights that do not load."""
+    """Loads a pre-trained run's model. Raises BadInput for any other kind of run, or if the weights do not load."""
     check_pretrained(run)
     model = skeleton(recipe_of(run).model, run.info["data"]["vocabulary_size"], run.recipe.finetuning_length)
     _load_weights(model, run)
@@ -123,7 +123,7 @@ def load(run: Run) -> Bert | Gpt:
 
 
 def load_any(run: Run) -> Bert | Gpt | Finetuned:
-    """Like `load`, but also for a fine-tuned run. Raises BadInput if that has kept no weights."""
+    """Like `load`, but also accepts a fine-tuned run. Raises BadInput if that run did not keep its weights."""
     if run.kind != "finetune":
         return load(run)
     check_keeps_weights(run)
@@ -140,11 +140,11 @@ def load_on_device(run: Run) -> Bert | Gpt | Finetuned:
 
 
 def with_head(encoder: Bert | Gpt, recipe: Recipe, task: Task, seed: int) -> Finetuned:
-    """Returns the recipe's pre-trained model with a new head: a BERT's is drawn by the seed, a GPT's is zero."""
+    """Adds a new task head to a pre-trained model. A BERT's head is initialised from `seed`, a GPT's to zero."""
     section = recipe.model
     if isinstance(encoder, Gpt):
         classifier = Classifier(section.d_model, task.n_classes, dropout=0.0, bias=False)
-        # A few of a GPT's features are huge, and random weights turn them into noise that takes long to unlearn.
+        # A GPT has a few outlier features, which random weights would turn into noise that takes long to train away.
         nn.init.zeros_(classifier.dense.weight)
         return GptClassifier(encoder, classifier)
     if task.kind == "spans":
@@ -157,7 +157,7 @@ def with_head(encoder: Bert | Gpt, recipe: Recipe, task: Task, seed: int) -> Fin
 
 
 def check_reads_text(run: Run) -> None:
-    """Raises BadInput for a run whose tokens stand for no text."""
+    """Raises BadInput for a run that was trained on synthetic tokens, which do not represent text."""
     if run.recipe.corpus.source == "recall":
         message = f"{run.id} was trained on associative recall, and cannot read a text"
         raise BadInput(Problem(message, hint="actbench runs show gives its validation_accuracy"))

@@ -1,4 +1,4 @@
-"""Task metrics: GLUE's by the libraries' formulas, SQuAD's as its official scripts define them."""
+"""Task metrics: GLUE's with the standard libraries' formulas, and SQuAD's as its official scripts define them."""
 
 import re
 import string
@@ -19,12 +19,12 @@ NO_PUNCTUATION = str.maketrans("", "", string.punctuation)
 
 
 def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
-    """Returns all of the task's metrics by name, and its headline.
+    """Returns all of the task's metrics by name, including its headline metric.
 
-    `predictions` and `labels` are (N,): class indices, or scores where the task is a regression.
-    Matthews, Pearson and Spearman correlation are in [-1, 1], and 0 if either side is constant up to rounding (GLUE
-    leaves that undefined). Accuracy and F1 (of class 1; 0 if there are no positives) are in [0, 1], as is
-    macro F1, the mean F1 of the classes that occur on either side.
+    `predictions` and `labels` are (N,): class indices, or scores for a regression task. Matthews, Pearson and Spearman
+    correlation are in [-1, 1]. They are 0 if the predictions or the labels are constant up to rounding, which GLUE
+    leaves undefined. Accuracy, F1 (of class 1; 0 if there are no positives) and macro F1 are in [0, 1]. Macro F1 is the
+    mean F1 of the classes that occur in the predictions or the labels.
     """
     scores = {metric: _metric(metric, predictions, labels) for metric in task.metrics}
     if task.headline == MEAN:
@@ -70,7 +70,7 @@ def _f1(predicted: np.ndarray, actual: np.ndarray) -> float:
 
 
 def _is_constant(values: np.ndarray) -> bool:
-    """Returns whether the values differ by rounding alone. Those computed in bf16 end in 16 zero bits as fp32."""
+    """Returns whether the values differ only by rounding. Values computed in bf16 end in 16 zero bits as fp32."""
     is_bf16 = not (values.astype(np.float32).view(np.uint32) & 0xFFFF).any()
     return bool(np.ptp(values) <= (BF16_ROUNDING if is_bf16 else ROUNDING) * np.abs(values).max())
 
@@ -111,7 +111,7 @@ def f1_v2(text: str, question: Question) -> float:
     for gold in _golds(question):
         if normalize(text) and normalize(gold):
             scores.append(_overlap(text, gold, question.unspaced))
-        else:  # no answer is right only if there is none
+        else:  # an empty answer is correct only if the gold answer is empty too
             scores.append(float(normalize(text) == normalize(gold)))
     return max(scores)
 
@@ -134,7 +134,7 @@ def _words(text: str, unspaced: bool) -> list[str]:
 
 
 def _overlap(text: str, gold: str, unspaced: bool) -> float:
-    """Returns the harmonic mean of precision and recall of words; a word counts as often as it occurs."""
+    """Returns the word-level F1 between an answer and a gold answer. Repeated words count each time."""
     words, right = _words(text, unspaced), _words(gold, unspaced)
     same = (Counter(words) & Counter(right)).total()
     return 2 * same / (len(words) + len(right)) if same else 0.0

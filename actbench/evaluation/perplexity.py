@@ -1,4 +1,4 @@
-"""Perplexity: the mean negative log-likelihood over batches, and over a text on which a finished run is measured."""
+"""Perplexity: the mean negative log-likelihood over batches, and the evaluation of a finished run on a corpus."""
 
 import math
 import time
@@ -22,7 +22,7 @@ from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
 BATCH_SIZE = 32
-FEW_SEQUENCES = 20  # with fewer, what is left over may be more than 5 % of the text
+FEW_SEQUENCES = 20  # with fewer sequences, the unscored remainder may be more than 5% of the corpus
 PROGRESS_EVERY_S = 10.0
 
 
@@ -42,15 +42,16 @@ def likelihood(
     world_size: int = 1,
     before_repeat: Callable[[], object] = lambda: None,
 ) -> Likelihood:
-    """Returns the model's negative log-likelihood, dropout off. Tokens are weighted equally regardless of batching.
+    """Returns the summed negative log-likelihood, with dropout off. Tokens count equally regardless of batching.
 
-    Processes can share the work: their results add up to that of all batches. One that is a batch short ends by
-    repeating another's, which does not count. It calls `before_repeat` first, so that hooks can stop counting too.
+    Several processes can share the work, and their results add up to the result for all batches. A process that is one
+    batch short repeats another's batch at the end, without counting it. It calls `before_repeat` first, so that hooks
+    can stop counting too.
     """
     device, was_training = next(model.parameters()).device, model.training
     model.eval()
     nats, tokens = 0.0, 0
-    # A second compiled graph for evaluation costs more than it saves at the sizes validation has.
+    # Validation sets are too small to repay the time for compiling a second graph.
     with torch.compiler.set_stance("force_eager"), autocast or nullcontext():
         for batch, counts in _batches_of_rank(batches, rank, world_size):
             if not counts:
@@ -64,7 +65,7 @@ def likelihood(
 
 @torch.no_grad()
 def accuracy(model: Gpt, batches: Iterable[Batch], autocast: AbstractContextManager[None]) -> float:
-    """Returns the share of the targets that are the model's likeliest token, dropout off."""
+    """Returns the top-1 accuracy on the targets, with dropout off."""
     device, was_training = next(model.parameters()).device, model.training
     model.eval()
     correct = []
@@ -102,10 +103,10 @@ def plan_perplexities(
     literal_end: bool | None = None,
     length: int | None = None,
 ) -> list[Evaluation]:
-    """Plans to measure several runs, so that those which read one text read it in sequences of one length.
+    """Plans perplexity evaluations of several runs, with one sequence length for all runs on the same corpus.
 
-    A longer sequence gives a lower perplexity, whatever the weights. Without `length`, it is the shortest of these
-    runs' own lengths. Raises BadInput as `plan_perplexity`.
+    The length must be shared, because longer sequences give a lower perplexity whatever the weights. It defaults to the
+    shortest of those runs' own lengths. Raises BadInput if `plan_perplexity` does.
     """
     plans = []
     for parent in parents:
@@ -118,16 +119,16 @@ def plan_perplexities(
 
 
 def _own_length(run: Run, files: Sequence[str] | None) -> int:
-    """Held-out documents are read as in validation, and any other text with all the context that the model has."""
+    """Returns the default sequence length: the training length for held-out data, else the full context length."""
     return run.recipe.context_length if files else run.recipe.batch.length
 
 
 def plan_perplexity(
     parent: Run, files: Sequence[str] | None, runs: Path, literal_end: bool | None = None, length: int | None = None
 ) -> Evaluation:
-    """Plans to measure a finished run on files or its held-out documents, in sequences of `length` tokens.
+    """Plans a perplexity evaluation of a finished run on files or its held-out data, in sequences of `length` tokens.
 
-    Raises BadInput for what cannot be used.
+    Raises BadInput if the run, the files or the length cannot be used.
     """
     check_pretrained(parent)
     if has_untrained_head(parent):
@@ -143,13 +144,15 @@ def plan_perplexity(
 
 
 def _measure(text: Text, model: Bert | Gpt) -> Result:
-    """Measures the loss in nats per scored token, and the perplexity, over the whole text.
+    """Measures the loss in nats per scored token, and the perplexity, over the whole corpus.
 
-    A masked model is scored at the masked positions (the same for all runs of one mask_fraction), so its perplexity is
-    not comparable with a causal model's. `bits_per_byte` and, for files, `word_perplexity` (words are separated by
-    spaces) compare causal models across tokenizers; they are None for masked models, and where the tokenizer loses a
-    part of the text, for which the model then pays nothing.
-    Computed in fp32, so that it does not depend on the batch size or the machine's low precision.
+    A masked model is scored at the masked positions (the same for all runs with one mask_fraction), so its perplexity
+    is not comparable with a causal model's. `bits_per_byte` and, for files, `word_perplexity` (words are separated by
+    spaces) compare causal models across tokenizers. Both are None for masked models. They are also None if the
+    tokenizer drops part of the text, because the model would incur no loss on that part.
+
+    The computation is in fp32, so that the result depends on neither the batch size nor the machine's low-precision
+    arithmetic.
     """
     assert text.length is not None  # the plan has chosen it
     sequences, tokens = text.sequences()
@@ -162,7 +165,7 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
         for number, batch in enumerate(fixed_batches(sequences, BATCH_SIZE)):
             if time.monotonic() >= last + PROGRESS_EVERY_S:
                 last = time.monotonic()
-                log.info(f"{text.parent.id}: {number * BATCH_SIZE / len(sequences):.0%} of the text is measured")
+                log.info(f"{text.parent.id}: {number * BATCH_SIZE / len(sequences):.0%} of the corpus is scored")
             yield batch
 
     scored_nats, scored_tokens = likelihood(model, batches())

@@ -1,4 +1,4 @@
-"""From a task's examples to a fine-tuned model's scores: encode, predict, decode the answers, score.
+"""Scores a fine-tuned model on a task's examples: encodes them, predicts, decodes the answers and computes metrics.
 
 An example's outputs are (K,): the logits of K classes, or one score. For question answering an example is a window of
 T tokens, and its outputs are (T, 2): start and end logits.
@@ -29,7 +29,7 @@ from actbench.nn.bert import Finetuned
 from actbench.store import Run
 
 BATCH_SIZE = 64
-CACHED_SETS = 8  # of encoded examples: two per run, plus the evaluation sets that a task's runs share
+CACHED_SETS = 8  # sets of encoded examples to cache: two per run, plus the evaluation sets that runs share
 
 _encode, _windows_of = lru_cache(CACHED_SETS)(encode), lru_cache(CACHED_SETS)(windows_of)
 
@@ -85,7 +85,7 @@ def predict(
 
 
 def are_finite(outputs: Sequence[np.ndarray]) -> bool:
-    """Whether the outputs can be scored: argmax would take NaN for the largest."""
+    """Whether all outputs are finite. Otherwise they cannot be scored, because argmax treats NaN as the maximum."""
     return all(np.isfinite(output).all() for output in outputs)
 
 
@@ -146,7 +146,7 @@ def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_
 
 
 def choose_threshold(questions: Sequence[Question], spans: Sequence[Span]) -> float:
-    """Returns the null margin above which to give no answer, so that F1 on these questions is highest.
+    """Returns the no-answer threshold on `null_margin` that maximises F1 on these questions.
 
     It lies halfway between two questions' margins, or 1 beyond the outermost. Ties go to the lowest threshold.
     """
@@ -157,6 +157,6 @@ def choose_threshold(questions: Sequence[Question], spans: Sequence[Span]) -> fl
     if not len(margins):
         return 0.0
     thresholds = np.concatenate([[margins[0] - 1], (margins[:-1] + margins[1:]) / 2, [margins[-1] + 1]])
-    total = np.concatenate([[0.0], np.cumsum(gains)])  # of answering the first k
+    total = np.concatenate([[0.0], np.cumsum(gains)])  # total[k] is the F1 gained by answering the first k
     n_answered = np.searchsorted(margins, thresholds, side="right")  # at each threshold
     return float(thresholds[np.argmax(total[n_answered])])

@@ -1,4 +1,4 @@
-"""The text that a pre-trained model is measured on: its own held-out documents, or any text files or token files."""
+"""The corpus that a pre-trained model is evaluated on: its own held-out data, or any text files or token files."""
 
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
@@ -26,12 +26,12 @@ from actbench.store import Run, identity_hash
 from actbench.store.run import HELD_OUT
 from actbench.store.schema import DataRecord
 
-MAX_UNKNOWN_OF_TASK = 0.5  # share of its tokens
-load_tokenizer_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings looks for unknown tokens
+MAX_UNKNOWN_OF_TASK = 0.5  # the largest fraction of a task's tokens that may be unknown to the tokenizer
+load_tokenizer_once = lru_cache(maxsize=1)(load)  # each of a model's fine-tuning runs checks for unknown tokens
 
 
 class Tokens(NamedTuple):
-    """A text's tokens (1-D, on disk), its byte count and, for text files, its word count."""
+    """A corpus's tokens (1-D, on disk), its byte count and, for text files, its word count."""
 
     ids: Packed
     n_bytes: int
@@ -39,7 +39,7 @@ class Tokens(NamedTuple):
 
 
 class TextIdentity(TypedDict):
-    """The part of an evaluation's identity that stands for its text."""
+    """The part of an evaluation's identity that identifies its corpus."""
 
     text: str  # a hash
     held_out: bool
@@ -47,10 +47,10 @@ class TextIdentity(TypedDict):
 
 @dataclass(frozen=True)
 class Text:
-    """The text `parent` is measured on: text files, or its own held-out documents where there are none.
+    """The corpus that `parent` is evaluated on: the given files or, without files, its own held-out documents.
 
-    `literal_end` says whether an end-of-text token written out in the files is ordinary text; None: as in training.
-    `length` is the number of tokens in a sequence; None: as in training.
+    `literal_end` says whether an end-of-text token spelt out in the files is read as ordinary text. `length` is the
+    number of tokens per sequence. For both, None means the setting of training.
     """
 
     parent: Run
@@ -64,16 +64,18 @@ class Text:
 
     @cached_property
     def identity(self) -> TextIdentity:
-        """A hash of the text. Raises BadInput for files that cannot be read, and where there is no text."""
+        """A hash of the corpus. Raises BadInput if the files cannot be read, or if there is no corpus."""
         check_reads_text(self.parent)
         if self.files:
             return {"text": self._hash_of_files(), "held_out": False}
         if self.literal_end is not None:
             message = "held-out documents are read as in training"
-            raise BadInput(Problem(message, "--literal-end-of-text", hint="leave it out, or name a text with --corpus"))
+            raise BadInput(
+                Problem(message, "--literal-end-of-text", hint="leave it out, or give a corpus with --corpus")
+            )
         if self.parent.imported:
-            message = f"{self.parent.id} is a pretrained checkpoint: the text that it was trained on is not known"
-            raise BadInput(Problem(message, hint="name a text with --corpus"))
+            message = f"{self.parent.id} is a pretrained checkpoint: its training data is not known"
+            raise BadInput(Problem(message, hint="give a corpus with --corpus"))
         return {"text": self.parent.info["data"]["hash"], "held_out": True}
 
     @property
@@ -84,13 +86,13 @@ class Text:
 
     @property
     def other_length(self) -> dict[str, int]:
-        """The length as a part of an identity. It is left out where it is that of training, as a default is."""
+        """The sequence length, as an entry of an identity. Empty if it is the default, the training length."""
         if self.length is None or self.length == self.parent.recipe.batch.length:
             return {}
         return {"length": self.length}
 
     def sequences(self) -> tuple[Sequences, Tokens]:
-        """Returns the text as sequences of the model's kind.
+        """Returns the corpus split into sequences for the model's objective, and its tokens.
 
         Raises BadInput if it is shorter than one sequence, or if the held-out documents changed since training.
         """
@@ -106,9 +108,9 @@ class Text:
         return sequences, tokens
 
     def trained_share(self) -> float | None:
-        """Returns the share of the text that the model was trained on; None if its training data is not to be had.
+        """Returns the fraction of the corpus that occurs in the model's training data, or None if that is unavailable.
 
-        For a model that was trained further, it is the largest share of any of its trainings.
+        After continued pre-training, this is the largest fraction over all of the model's training runs.
         """
         shares = []
         for run in trainings(self.parent):
@@ -166,7 +168,7 @@ class Text:
         return self._decoded(FileTokens.of(checked_files(source, tokenizer, hint)))
 
     def _decoded(self, ids: FileTokens) -> Tokens:
-        """Counts the bytes that token files stand for."""
+        """Wraps the ids from token files, counting the bytes of the text that they decode to."""
         return Tokens(ids, text_bytes(load_tokenizer_once(self.parent.file(TOKENIZER)), ids), None)
 
     def _from_texts(self, source: Source) -> Tokens:
@@ -180,7 +182,7 @@ class Text:
                 n_words += len(block.split())
                 yield block
 
-        # A pretrained RoBERTa has GPT-2's end-of-text token, and never saw it.
+        # A pretrained RoBERTa's vocabulary has GPT-2's end-of-text token, but the model was never trained on it.
         ends = not (self.parent.imported and self.parent.recipe.model.family == "bert")
         encoder = Encoder(load(self.parent.file(TOKENIZER)), ends=ends)
         cache.root().mkdir(parents=True, exist_ok=True)
@@ -198,7 +200,7 @@ class Text:
         if isinstance(data.validation, FileTokens):
             return self._decoded(data.validation)
         if "parts" in data.facts:
-            log.warning("the mixture's parts count by their sizes here, and by their weights in the validation loss")
+            log.warning("the mixture's parts are weighted by size here, but by their weights in the validation loss")
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
 
 
@@ -210,7 +212,7 @@ def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
 
 
 def lossy_identity(run: Run) -> dict[str, str]:
-    """Keeps a GPT's evaluation apart from stored ones that gave bits per byte although its tokenizer lost text."""
+    """Returns an identity entry that prevents reusing stored results that gave bits per byte for a lossy tokenizer."""
     is_lossy = run.recipe.model.family == "gpt" and may_lose_text(load_tokenizer_once(run.file(TOKENIZER)))
     return {"bits_per_byte": "only of a whole text"} if is_lossy else {}
 
@@ -220,6 +222,6 @@ def check_unknown(tokens: np.ndarray, name: str, run: Run) -> None:
     share = unknown_share(load_tokenizer_once(run.file(TOKENIZER)), tokens)
     message = f"tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}"
     if share > MAX_UNKNOWN_OF_TASK:
-        raise BadInput(Problem(message, hint="take a model whose tokenizer knows this language"))
+        raise BadInput(Problem(message, hint="use a model whose tokenizer knows this language"))
     if share > TOLERATED_UNKNOWN:
         log.warning(message)

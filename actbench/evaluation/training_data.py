@@ -1,4 +1,4 @@
-"""Finds the tokens that a finished run was trained on, and how much of a text is among them."""
+"""Finds the tokens that a finished run was trained on, and how much of an evaluation corpus occurs among them."""
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
@@ -20,11 +20,11 @@ from actbench.messages import muted
 from actbench.store import Run
 from actbench.store.lineage import lineage
 
-READ_UNTIL_0_7 = 200_000_000  # characters of one document, under `max_tokens`
+READ_UNTIL_0_7 = 200_000_000  # characters read per document under `max_tokens`, until version 0.7
 
 
 def trainings(run: Run) -> list[Run]:
-    """Returns the run and those that it was trained further from, without a published model, whose data is unknown."""
+    """Returns the run and the runs that it continues, except imported models, whose training data is unknown."""
     return [ancestor for ancestor in lineage(run) if not ancestor.imported]
 
 
@@ -43,16 +43,16 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
         of_run = {key: recorded[key] for key in ("corpus", "parts") if key in recorded}
         return replace(data, facts=cast(TokenFacts, {**data.facts, **of_run}))
 
-    # A run may have taken over the tokens of one that it started from, and only that one's recipe gives them again.
+    # A run may have inherited its tokens from a run that it continues. Only that run's recipe reproduces them.
     *_, first = (ancestor for ancestor in trainings(run) if tokens_hash(ancestor) == tokens_hash(run))
     recipe = first.recipe
     if not download and any(isinstance(part, HubCorpus) for part in getattr(recipe.corpus, "parts", [recipe.corpus])):
         raise BadInput(Problem(f"the corpus of {run.id} is not in the cache"))
     settings = recipe.tokenizer
-    if settings.file is not None:  # which may have been moved or removed
+    if settings.file is not None:  # the original file may have been moved or removed
         settings = settings.model_copy(update={"file": str(run.file(TOKENIZER))})
     data = prepare(recipe.corpus, settings, recipe.validation.fraction)
-    if data.hash != tokens_hash(run):  # a run that is older than `literal_end_of_text` read every text that way
+    if data.hash != tokens_hash(run):  # runs older than `literal_end_of_text` always read the token literally
         with muted():
             data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction)
     if data.hash != tokens_hash(run):
@@ -60,7 +60,7 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
             data = prepare(recipe.corpus, settings, recipe.validation.fraction, document_characters=READ_UNTIL_0_7)
     if data.hash != tokens_hash(run):
         changed = "has changed since it was trained, or is now read or split differently"
-        hint = "name a text with --corpus"
+        hint = "give a corpus with --corpus"
         if recipe.corpus.source == "builtin":
             hint += f"; {how_to_restore(run)}"
         raise BadInput(Problem(f"the corpus of {run.id} {changed}", hint=hint))
@@ -76,10 +76,10 @@ def _read_literally(corpus: Corpus) -> Corpus:
 
 
 def trained_share(run: Run, text: Callable[[], Packed], text_hash: str, *, is_held_out: bool = False) -> float | None:
-    """Returns the share of a text that is in the run's own training tokens; None if those are not to be had.
+    """Returns the fraction of a corpus that occurs in the run's own training tokens; None if those are unavailable.
 
-    `text` gives the tokens, and is called only if the cache lacks the result. `is_held_out` says that they were split
-    off a corpus, whose boilerplate then does not count.
+    `text` returns the corpus's tokens, and is called only if the result is not cached. `is_held_out` says that the
+    tokens were split off the training corpus, in which case shared boilerplate does not count.
     """
     key = [tokens_hash(run), text_hash, is_held_out, "trained share"]
     if remembered := cache.recall(key):
@@ -94,14 +94,14 @@ def trained_share(run: Run, text: Callable[[], Packed], text_hash: str, *, is_he
 
 
 def texts_of(run: Run) -> set[str]:
-    """Names what the run was trained on, as `training_texts` does."""
+    """Returns identifiers of the run's training data. See `training_texts`."""
     data: Mapping[str, Any] = run.info["data"]
     corpus = data.get("corpus", {})
     return training_texts(corpus.get("parts", [corpus]))
 
 
 def training_texts(sources: Iterable[Mapping[str, Any]]) -> set[str]:
-    """Names what the sources give to train on: a file by its hash, a data set by its ID, or the built-in corpus."""
+    """Returns identifiers of the sources' training data: a file's hash, a dataset's ID, or the built-in corpus."""
     texts = set()
     for source in sources:
         if "files" not in source:
@@ -113,12 +113,12 @@ def training_texts(sources: Iterable[Mapping[str, Any]]) -> set[str]:
 
 
 def held_out_files(source: Mapping[str, Any]) -> tuple[int, ...]:
-    """Returns the indices of the files that are held out for their names."""
+    """Returns the indices of the files whose names mark them as validation data."""
     return validation_files([Path(file["path"]) for file in source.get("files", ())])
 
 
 def share_in_files(run: Run, source: Mapping[str, Any]) -> float | None:
-    """Estimates `trained_share` for a run whose tokens are gone, by the hashes of files; None if they share none."""
+    """Estimates `trained_share` from file hashes, for a run whose tokens are gone. None if no file is in common."""
     sizes = {file["sha256"]: Path(file["path"]).stat().st_size for file in source.get("files", ())}
     n_trained = sum(sizes[sha256] for sha256 in sizes.keys() & texts_of(run))
     return n_trained / sum(sizes.values()) if n_trained else None

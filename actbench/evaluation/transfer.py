@@ -1,4 +1,4 @@
-"""Fine-tuned models on other data: scores on a data set of the same kind, and predictions for rows without labels."""
+"""Applies fine-tuned models to other data: scores a dataset of the same kind, or labels unlabelled rows."""
 
 import csv
 import io
@@ -31,13 +31,13 @@ TestName = Literal["snli", "nli", "squad", "triviaqa", "table"]
 
 INFERENCE = ("snli", "nli")  # sentence pairs with MNLI's labels
 QUESTIONS = ("squad", "triviaqa")  # in SQuAD's format
-TABLE = "table"  # with the columns and labels of the user's table that the run learned
+TABLE = "table"  # has the columns and labels of the user's table that the run was fine-tuned on
 SNLI_ROWS = 9_824  # labelled pairs of SNLI's test set; its development set has more
 
 
 @cache
 def read_test(test: str, file: Path) -> tuple[Sequence[Any], Mapping[str, object]]:
-    """Returns the examples of a test file, and its facts. Raises BadInput for an unknown name and a broken file."""
+    """Returns a test file's examples and metadata. Raises BadInput for an unknown test name or a broken file."""
     if test in INFERENCE:
         pairs, facts = read_nli(file)
         subset = {"official_rows": SNLI_ROWS, "subset": len(pairs) < SNLI_ROWS} if test == "snli" else {}
@@ -52,13 +52,13 @@ def read_test(test: str, file: Path) -> tuple[Sequence[Any], Mapping[str, object
 
 def _read_table(run: Run, file: Path) -> tuple[Sequence[Any], Mapping[str, object]]:
     check_keeps_weights(run)
-    if not _learned_table(run):
-        message = f"{run.id} learned {task_of(run).name}, not a table of your own"
+    if not _was_tuned_on_table(run):
+        message = f"{run.id} was fine-tuned on {task_of(run).name}, not a table of your own"
         raise BadInput(Problem(message, hint="a run of actbench finetune table"))
     return read_labelled(file, task_of(run), run.info["data"])
 
 
-def _learned_table(run: Run) -> bool:
+def _was_tuned_on_table(run: Run) -> bool:
     return run.kind == "finetune" and run.info["data"].get("source") == TABLE
 
 
@@ -70,15 +70,15 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     examples, facts = _read_table(parent, file) if test == TABLE else read_test(test, file)
     check_keeps_weights(parent)
     learned = task_of(parent)
-    mismatch = f"{parent.id} learned {learned.name}"
+    mismatch = f"{parent.id} was fine-tuned on {learned.name}"
     if learned.labels:
         mismatch += f" ({', '.join(learned.labels)})"
     if test in QUESTIONS and learned.kind != "spans":
-        raise BadInput(Problem(f"{mismatch}; {test} tests questions on texts", hint="a run fine-tuned on squad"))
+        raise BadInput(Problem(f"{mismatch}; {test} tests question answering", hint="a run fine-tuned on squad"))
     if test in INFERENCE and learned.labels != NLI:
         message = f"{mismatch}; {test} tests a task with the labels {', '.join(NLI)}"
         raise BadInput(Problem(message, hint="a run fine-tuned on mnli"))
-    if learned.name == "squad" and facts["without_answer"]:  # a model of SQuAD 1.1 always answers
+    if learned.name == "squad" and facts["without_answer"]:  # a model fine-tuned on SQuAD 1.1 always answers
         examples = [question for question in examples if question.answers]
         if not examples:
             raise BadInput(Problem("no question has an answer to score", str(file)))
@@ -121,11 +121,11 @@ class PredictionFile(TypedDict):
     file: str
     task: str
     run: str
-    test: Mapping[str, object]  # facts on the test set
+    test: Mapping[str, object]  # metadata of the test set
 
 
 class Predictions(TypedDict):
-    """A folder of predictions. `missing` are the files that a full submission to GLUE also has."""
+    """A folder of predictions. `missing` lists the further files that a full GLUE submission needs."""
 
     folder: str
     files: list[PredictionFile]
@@ -135,12 +135,13 @@ class Predictions(TypedDict):
 def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> Predictions:
     """Predicts GLUE's test sets in `data`, then creates `folder` atomically with all the predictions.
 
-    For runs that learned the user's own table, `data` is a file with the same columns of text.
+    For runs that were fine-tuned on a user's table, `data` is a file with the same text columns.
 
-    Raises BadInput for unsuitable runs, broken files and a `folder` that is not empty; RunFailed as `_outputs` does.
+    Raises BadInput for unsuitable runs, broken files or a `folder` that is not empty, and RunFailed if a model's output
+    is not finite.
     """
     check_new(folder)
-    are_tables = all(map(_learned_table, runs))
+    are_tables = all(map(_was_tuned_on_table, runs))
     if are_tables:
         planned = [(run, [_table_test(run, data)]) for run in runs]
     else:
@@ -153,7 +154,7 @@ def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> Predicti
             _, outputs = _outputs(model, run, test.examples, data.name if are_tables else task.name)
             texts[test.file] = test.written(predicted_labels(task, outputs).astype(float).tolist())
             files.append({"file": test.file, "task": task.name, "run": run.id, "test": test.facts})
-    folder = folder.resolve()  # before it is replaced: it may be the working folder
+    folder = folder.resolve()  # resolved before it is replaced, because it may be the working directory
     with new_folder(folder) as complete:
         for name, text in texts.items():
             write_text(complete / name, text)
@@ -166,7 +167,7 @@ def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> Predicti
 
 
 class _Unlabelled(NamedTuple):
-    """Examples to predict, the name of the file for their predictions, and the function that gives its content."""
+    """Unlabelled examples, the name of the file for their predictions, and a function that formats that file."""
 
     file: str
     examples: Sequence[AnyExample]
@@ -179,7 +180,7 @@ def _glue_tests(task: str, data: Path) -> list[_Unlabelled]:
 
 
 def _table_test(run: Run, file: Path) -> _Unlabelled:
-    """The rows of a file, whose predictions go into a CSV file that is named after the run."""
+    """Reads the rows of a table. Their predictions go into a CSV file that is named after the run."""
     check_keeps_weights(run)
     examples, labels = read_unlabelled(file, run.info["data"]), labels_of(task_of(run), run.info["data"])
 
@@ -196,7 +197,11 @@ def _table_test(run: Run, file: Path) -> _Unlabelled:
 
 
 def _by_glue_task(runs: Sequence[Run]) -> dict[str, Run]:
-    """Raises BadInput for every run that keeps no weights, learned no GLUE task, or the same one as another run."""
+    """Maps each GLUE task to its run.
+
+    Raises BadInput for every run that kept no weights, was not fine-tuned on a GLUE task, or has the same task as
+    another run.
+    """
     problems: list[Problem] = []
     by_task: dict[str, Run] = {}
     for run in runs:
@@ -207,9 +212,11 @@ def _by_glue_task(runs: Sequence[Run]) -> dict[str, Run]:
             continue
         task = task_of(run).name
         if task not in SUBMITTED:
-            problems.append(Problem(f"{run.id} learned {task}, which is not a GLUE task"))
+            problems.append(Problem(f"{run.id} was fine-tuned on {task}, which is not a GLUE task"))
         elif task in by_task:
-            problems.append(Problem(f"{by_task[task].id} and {run.id} both learned {task}", hint="one run per task"))
+            problems.append(
+                Problem(f"{by_task[task].id} and {run.id} are both runs of {task}", hint="one run per task")
+            )
         by_task[task] = run
     if problems:
         raise BadInput(problems)
@@ -221,9 +228,9 @@ def _outputs(
 ) -> tuple[EncodedExamples, list[np.ndarray]]:
     """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
     settings = settings_of(run)
-    if _learned_table(run) and run.summary.get("truncated", {}).get("train") == 0:  # it has learned from whole texts
+    if _was_tuned_on_table(run) and run.summary.get("truncated", {}).get("train") == 0:  # no training example was cut
         settings = settings.model_copy(update={"length": run.recipe.finetuning_length})
-    encoded = encode_examples(run, settings, examples, cached=False)  # no other run could use them
+    encoded = encode_examples(run, settings, examples, cached=False)  # no other run would reuse the encoding
     warn_of_texts(name, run, examples, encoded)
     report_cuts(name, run, settings, {"test": encoded})
     outputs = predict(model, encoded)

@@ -59,7 +59,7 @@ def test_snli_is_scored_without_unlabelled_rows_and_agrees_with_a_submission(tun
 def test_unsuitable_runs_tests_and_folders_are_refused(tuned, encoder, glue, tmp_path):
     snli, questions = glue / "MNLI" / "dev_matched.tsv", squad_files.made_up(tmp_path) / "dev-v1.1.json"
     for run, test, file, expected in (
-        (tuned, "triviaqa", questions, "triviaqa tests questions"),
+        (tuned, "triviaqa", questions, "triviaqa tests question answering"),
         (tuned, "snl", snli, "did you mean 'snli'"),
         (encoder, "snli", snli, "not a fine-tuned run"),
         (finetuned(encoder, tmp_path / "kept", keep_weights=True), "snli", snli, "snli tests a task with the labels"),
@@ -67,7 +67,7 @@ def test_unsuitable_runs_tests_and_folders_are_refused(tuned, encoder, glue, tmp
     ):
         assert expected in refusal(plan_transfer, run, test, file, tmp_path)
     assert "not empty" in refusal(write_predictions, [tuned], glue, tmp_path)
-    assert "both learned mnli" in refusal(write_predictions, [tuned, tuned], glue, tmp_path / "new")
+    assert "are both runs of mnli" in refusal(write_predictions, [tuned, tuned], glue, tmp_path / "new")
 
 
 @pytest.mark.slow

@@ -79,7 +79,7 @@ def test_the_largest_values_are_those_of_all_batches():
 def test_analyze_activity_measures_a_published_model(tmp_path, corpus_file, monkeypatch):
     monkeypatch.chdir(tmp_path)
     checkpoints.save(checkpoints.reference("llama"), tmp_path / "llama")
-    assert "name a text with --corpus" in command("analyze", "activity", "hf:llama", check=2).stderr
+    assert "give a corpus with --corpus" in command("analyze", "activity", "hf:llama", check=2).stderr
     done = command("analyze", "activity", "hf:llama", "--corpus", corpus_file, "--table", "t.csv", "--json")
     (found,) = json.loads(done.stdout)["units"]
     assert found["sequences"] == 8192 // checkpoints.LENGTH and found["slots"]["layers.1"]["units"] == 48
@@ -104,5 +104,6 @@ def test_try_shows_both_measures_and_says_that_a_bound_was_never_reached(tiny_re
     monkeypatch.chdir(tmp_path)
     options = ["--against", "swiglu", "--recipe", tiny_recipe("gpt"), "--seeds", "2", "--jobs", "1"]
     screen = " ".join(command("try", "bounded_swiglu", "drelu", *options).stdout.split())
-    assert re.search(r"drelu needs \d+ % \(\d+ of \d+\) of its units, swiglu \d+ % .*?; largest input", screen)
-    assert screen.count("never reached") == 1 and "There bounded_swiglu equals swiglu" in screen
+    assert re.search(r"Active neurons .*?: drelu \d+% \(\d+ of \d+\), swiglu \d+% .*?\. Max activation", screen)
+    assert screen.count("never reached") == 1
+    assert re.search(r"bounded_swiglu's inputs stay within \S+ In that range it equals swiglu", screen)

@@ -72,7 +72,7 @@ def test_the_table_has_the_bits_and_counts_cut_items_not_requests(decoder, tmp_p
     output = capsys.readouterr().out
     (plan,) = plan_zero_shot(decoder, find_tasks(["mine"], tmp_path, None), tmp_path / "runs")
     bits, error = plan.run.summary["bits_per_byte"], plan.run.summary["bits_per_byte_error"]
-    assert "items  cut\n" in output and "cut at their start" in output
+    assert "items  cut\n" in output and "truncated from the left" in output
     assert re.search(f"bits_per_byte +{bits:.4f} +{error:.4f} +3 +2\n", output)
 
 
@@ -109,7 +109,7 @@ def test_bits_per_byte_are_a_mean_over_the_right_answers_without_their_leading_s
 
 def test_tasks_and_models_that_cannot_be_scored_are_refused(encoder, data, monkeypatch):
     monkeypatch.setattr("actbench.evaluation.zero_shot.accuracy.find_spec", lambda name: None)
-    assert "is a BERT, and this needs a decoder" in refusal(plan_zero_shot, encoder, [], data)
+    assert "is a BERT, and this needs a GPT" in refusal(plan_zero_shot, encoder, [], data)
     absent, misspelt, path = refusal(find_tasks, ["piqa", "lambda", "../eval/pick"], data, None).splitlines()
     assert "no folder piqa" in absent and "did you mean 'lambada'?" in misspelt and "not a task's name" in path
     assert "give --data DIR" in refusal(find_tasks, ["lambada"], None, None)

@@ -1,7 +1,7 @@
-"""Measurements inside a pre-trained model: the rank of its weights, its layers' states, its activations.
+"""Measurements inside a pre-trained model: weight ranks, similarity of hidden states, and activation statistics.
 
-Shapes: N tokens of a batch, D model width, S = layers + 1 states: the embeddings, then each block's output; R rows
-(tokens that reach a slot), F the width an activation sees.
+Shapes: N tokens of a batch, D model width, S = layers + 1 hidden states (the embeddings, then each block's output), R
+rows (tokens that reach an activation), F the activation's width.
 """
 
 import math
@@ -44,11 +44,11 @@ from actbench.store.findings import (
 
 Analysis = Literal["rank", "similarity", "activity", "units"]
 
-SEQUENCES = 256  # of the text, unless the user says otherwise
+SEQUENCES = 256  # the default number of sequences to analyse
 BATCH_TOKENS = 8192  # per batch, which has at least one sequence
-BATCH_STATES = 2**25  # tokens × layers × width per batch: a backward pass over so many takes about 5 GB
-LIMIT, BINS = 8.0, 128  # of the activations' histograms, which go from -LIMIT to LIMIT
-WEAK = 0.01  # of the root mean square of a slot's outputs
+BATCH_STATES = 2**25  # tokens × layers × width per batch: a backward pass of this size takes about 5 GB
+LIMIT, BINS = 8.0, 128  # the activations' histograms have BINS bins from -LIMIT to LIMIT
+WEAK = 0.01  # a unit is weak if its output RMS is at most this fraction of its layer's
 
 
 def plan_analysis(
@@ -59,15 +59,16 @@ def plan_analysis(
     sequences: int = SEQUENCES,
     length: int | None = None,
 ) -> Evaluation:
-    """Plans to analyse a finished run's model: its weights, or its states or activations on `sequences` of a text.
+    """Plans an analysis of a finished run's weights, or of its hidden states or activations on a corpus.
 
-    A sequence has `length` tokens; None: as in training. Raises BadInput for a run or a file that cannot be used.
+    It reads up to `sequences` sequences of `length` tokens, by default the training length. Raises BadInput for a run
+    or a file that cannot be used.
     """
     check_pretrained(parent)
     if analysis != "similarity" and not parent.recipe.model.has_feed_forward:
         raise BadInput(Problem(f"{NO_FEED_FORWARD}, whose {analysis} this measures", parent.id))
     if analysis in ("activity", "units") and has_custom_block(parent.recipe.model):
-        raise BadInput(Problem("a whole block has no activation whose activity could be measured", parent.id))
+        raise BadInput(Problem("a custom feed-forward block has no separate activation to measure", parent.id))
     has_loss = not has_untrained_head(parent)
     if analysis == "units" and not has_loss:
         message = "has no masked-LM head, and active neurons are defined by the perplexity"
@@ -82,7 +83,7 @@ def plan_analysis(
     text = Text(parent, tuple(files or ()), length=length)
     identity = {"analysis": analysis, **text.identity, "sequences": sequences, **text.other_length}
     if analysis == "activity" and not has_loss:
-        identity["gradient_norms"] = False  # a stored analysis has those of a random head
+        identity["gradient_norms"] = False  # avoids reusing stored gradient norms of a random head
     record = {"kind": "analyze", "analysis": {"name": analysis, "sequences": sequences}, "data": text.record}
 
     def measure(model: Bert | Gpt) -> Result:
@@ -109,7 +110,7 @@ def plan_analysis(
 
 
 def sequences_per_batch(recipe: Recipe, length: int) -> int:
-    """A large model gets smaller batches, so that it can be measured on a laptop."""
+    """Returns the batch size. A large model gets smaller batches, so that it can be analysed on a laptop."""
     tokens = min(BATCH_TOKENS, BATCH_STATES // (recipe.model.n_layers * recipe.model.d_model))
     return max(1, tokens // length)
 
@@ -144,22 +145,22 @@ def similarity(model: Bert | Gpt, batches: Iterable[Batch]) -> SimilarityFinding
             model.encode(**{key: batch[key].to(device) for key in ("tokens", "documents") if key in batch})
             total = total + cosines(torch.stack([state.flatten(0, -2) for state in states])).cpu()
             tokens += batch["tokens"].numel()
-    return {"cosines": (total / tokens).clamp(-1, 1).tolist()}  # rounding may go beyond
+    return {"cosines": (total / tokens).clamp(-1, 1).tolist()}  # rounding may exceed this range
 
 
 def cosines(states: Tensor) -> Tensor:
-    """(S, N, D) -> (S, S) in fp64: the cosine of each pair of states, summed over tokens. A state of zeros has 0."""
+    """(S, N, D) -> (S, S) in fp64: the cosine of each pair of states, summed over tokens. A zero state gives 0."""
     unit = F.normalize(states.float(), dim=-1)
     return to_float64(torch.einsum("ind,jnd->ij", unit, unit))
 
 
 def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> ActivityFindings:
-    """Returns the statistics of each slot's inputs and outputs, and each layer's gradient norms.
+    """Returns the statistics of each activation's inputs and outputs, and each layer's gradient norms.
 
-    A unit is dead if its output and the loss gradient with respect to all its inputs are 0 for every token. It is weak
-    if the RMS of its outputs is at most WEAK times the RMS of the whole slot. Dead units are weak too. Gradient norms
-    are for the mean loss over the text, with respect to a block's weights. Dropout is off; slots that the text does not
-    reach, such as BERT's pooler, are omitted.
+    A unit is dead if its output, and the loss gradient with respect to each of its inputs, are 0 for every token. It is
+    weak if the RMS of its outputs is at most WEAK times the RMS over all the activation's units. Dead units are weak
+    too. Gradient norms are those of the mean loss over the batches, with respect to a block's weights. Dropout is off.
+    Activations that are never called, such as that of BERT's pooler, are omitted.
     """
     device = next(model.parameters()).device
     observed = {slot: _Statistics(activation) for slot, activation in activation_slots(model).items()}
@@ -179,7 +180,7 @@ def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> ActivityFindings:
     slots: dict[str, list[_Statistics]] = {}
     for name, stats in observed.items():
         if stats.rows:
-            slots.setdefault(recipe_slot(name), []).append(stats)  # several where each expert has an activation
+            slots.setdefault(recipe_slot(name), []).append(stats)  # several, if each expert has its own activation
     edges = torch.linspace(-LIMIT, LIMIT, BINS + 1).tolist()
     facts = {slot: _facts(group) for slot, group in slots.items()}
     return {"slots": facts, "gradient_norms": norms, "edges": edges, "scored_tokens": tokens}
@@ -205,7 +206,7 @@ def gradient_norms(model: nn.Module, tokens: int) -> dict[str, GradientNorms]:
 
 
 class _Statistics:
-    """Sums over all rows that reach an activation of F units, in forward and backward passes."""
+    """Accumulates statistics of an activation of F units over all its rows, in the forward and backward passes."""
 
     def __init__(self, activation: Activation):
         self.rows = 0
@@ -237,7 +238,7 @@ def _sums(x: Tensor) -> Tensor:
 
 
 def _facts(observed: list[_Statistics]) -> SlotActivity:
-    """Returns a slot's statistics. Shares of units are means over its activations, weighted by rows."""
+    """Returns one layer's statistics. Fractions of units are averaged over its activations, weighted by row count."""
     rows = sum(stats.rows for stats in observed)
     dead = weak = 0.0
     for stats in observed:
@@ -259,7 +260,7 @@ def _facts(observed: list[_Statistics]) -> SlotActivity:
 
 
 def _distribution(sums: list[Tensor]) -> tuple[Distribution, float]:
-    """Returns the distribution of the values whose `_sums` these are, and their share of zeros."""
+    """Combines the results of `_sums` into the values' distribution and their fraction of zeros."""
     total = torch.stack(sums).sum(0)
     _, zeros, below, above, mean, mean_square, *histogram = (total / total[0]).tolist()
     sd = math.sqrt(max(0.0, mean_square - mean**2))

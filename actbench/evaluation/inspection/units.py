@@ -1,11 +1,11 @@
-"""The active neurons of a feed-forward block, and its max activation.
+"""Measures the fraction of active neurons in each feed-forward block, and the block's max activation.
 
-The active share is CETT-PPL-1% of Sparsing Law (arXiv 2411.02335). Unit i adds h_i W_i to the block's output, where h
-is the input of the down projection and W_i its column. For each token, the units whose |h_i| ‖W_i‖ is below the layer's
-threshold are dropped. CETT, the cumulative error of tail truncation, is the relative error that this leaves in the
-output, averaged over tokens. All layers get the same CETT: the largest at which perplexity rises by at most 1 %.
+The active fraction is CETT-PPL-1% of Sparsing Law (arXiv 2411.02335). Unit i adds h_i W_i to the block's output, where
+h is the input of the down projection and W_i its column. For each token, the units whose |h_i| ‖W_i‖ is below the
+layer's threshold are dropped. CETT, the cumulative error of tail truncation, is the relative error that this causes in
+the output, averaged over tokens. All layers get the same CETT: the largest at which perplexity rises by at most 1%.
 
-Shapes: R rows (tokens, or in a mixture a token's visits to its experts), F units, D model width, E experts.
+Shapes: R rows (tokens, or token-expert pairs in a mixture of experts), F units, D model width, E experts.
 """
 
 import math
@@ -24,16 +24,16 @@ from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
 from actbench.store.findings import SlotUnits, UnitsFindings
 
-TOLERANCE = math.log(1.01)  # of the loss, in nats
-BISECTIONS = 8  # of the CETT, between 0 and 1
-ROWS = 1024  # about so many of the first batch find a layer's thresholds
-# The shares of units at which a layer's CETT is measured. They are closer together where few are kept.
+TOLERANCE = math.log(1.01)  # the allowed increase of the loss, in nats
+BISECTIONS = 8  # steps of the search for the CETT, between 0 and 1
+ROWS = 1024  # about this many rows of the first batch are used to find a layer's thresholds
+# The fractions of units kept at which a layer's CETT is measured. The grid is denser where few units are kept.
 SHARES_KEPT = np.linspace(1, 0, 33) ** 2
 
 
 @torch.no_grad()
 def units(model: Bert | Gpt, batches: Sequence[Batch]) -> UnitsFindings:
-    """Returns each layer's share of active neurons, and the largest magnitudes in it. Dropout is off."""
+    """Returns each layer's fraction of active neurons, and its max activations. Dropout is off."""
     blocks = {f"{LAYER}{number}": _Block(layer.feed_forward) for number, layer in enumerate(model.layers)}
     model.eval()
     with ExitStack() as hooks:
@@ -65,9 +65,10 @@ def _loss(model: Bert | Gpt, batches: Sequence[Batch]) -> float:
 
 
 class _Block:
-    """A feed-forward block, or a mixture of them, and what the dense model has shown of it.
+    """Collects statistics of a feed-forward block, or a mixture of experts, while no units are dropped.
 
-    A mixture's down projection is called with (h, ends): its rows are sorted by expert, and `ends` (E,) parts them.
+    A mixture's down projection is called with (h, ends). The rows of h are sorted by expert, and `ends` (E,) gives the
+    end of each expert's rows.
     """
 
     def __init__(self, block: Any):
@@ -80,7 +81,7 @@ class _Block:
         self.errors: list[float] = []  # the CETT at each threshold
 
     def magnitudes(self, h: Tensor, *ends: Tensor) -> Tensor:
-        """(..., F): the norm of what each unit adds to the output."""
+        """Returns the norm of each unit's contribution to the output: (..., F)."""
         if not ends:
             return h.abs() * self.column_norms
         expert_of_row = torch.searchsorted(ends[0], torch.arange(len(h), device=h.device), right=True)
@@ -111,7 +112,7 @@ class _Block:
         self.thresholds = np.quantile(magnitudes.cpu().numpy(), 1 - SHARES_KEPT).tolist()
         for threshold in self.thresholds:
             error = (output_norm(h * (magnitudes <= threshold)) / whole).mean().item()
-            self.errors.append(max([error, *self.errors[-1:]]))  # units may cancel, but interpolation needs an order
+            self.errors.append(max([error, *self.errors[-1:]]))  # units may cancel, but errors must not fall
 
     def facts(self, share: float) -> SlotUnits:
         return {
@@ -123,7 +124,7 @@ class _Block:
 
 
 class _Truncation:
-    """A hook before a down projection. It drops the units that leave this CETT, and counts the others."""
+    """A pre-hook of a down projection that drops units up to the given CETT, and counts the units that are kept."""
 
     def __init__(self, block: _Block, cett: float):
         self.block = block

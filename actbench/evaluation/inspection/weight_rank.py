@@ -1,6 +1,6 @@
 """Rank measures of the feed-forward weight matrices, computed from their singular values.
 
-Shapes: a matrix is (M, N); of a mixture of E experts it is (E, M, N). K = min(M, N) singular values each.
+Shapes: a matrix is (M, N), or (E, M, N) in a mixture of E experts. Each has K = min(M, N) singular values.
 """
 
 from functools import cache
@@ -16,7 +16,7 @@ from actbench.nn.float64 import where_float64_exists
 from actbench.nn.gpt import Gpt
 from actbench.store.schema import Ranks
 
-MATRICES = {"up": "in", "gate": "gate", "down": "out"}  # by the name of the module
+MATRICES = {"up": "in", "gate": "gate", "down": "out"}  # module name -> name in the results
 THRESHOLD = 0.01  # relative to the largest singular value
 
 

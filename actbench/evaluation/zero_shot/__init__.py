@@ -1,1 +1,1 @@
-"""Zero-shot evaluation: a decoder's likelihood of each answer, and the accuracy that follows."""
+"""Zero-shot evaluation: a GPT's likelihood of each answer, and the resulting accuracy."""

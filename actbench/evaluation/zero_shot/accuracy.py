@@ -1,4 +1,4 @@
-"""Zero-shot evaluation of finished decoders, on request files and on tasks of lm-evaluation-harness."""
+"""Zero-shot evaluation of pre-trained GPTs, on request files and on tasks of lm-evaluation-harness."""
 
 import json
 from collections.abc import Sequence
@@ -32,7 +32,7 @@ BATCH_SIZE = 32
 
 
 def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> list[RequestTask | HarnessTask]:
-    """Returns the tasks, from the folder `data`, or of lm-evaluation-harness where `data` has none of the name.
+    """Looks up each task in the folder `data` and, if it is not there, in lm-evaluation-harness.
 
     Raises BadInput for every task that is in neither, and for files that cannot be read.
     """
@@ -78,20 +78,21 @@ def plan_zero_shot(
     *,
     renew: bool = False,
 ) -> list[Evaluation]:
-    """Plans an evaluation for each task; `literal_end` is as in Text. Raises BadInput as `check_decoder` does.
+    """Plans one evaluation per task. Raises BadInput unless `parent` is a finished pre-training run of a GPT.
 
-    With `renew`, a task is scored again if its stored result is of a release that did not measure bits per byte.
+    For `literal_end`, see Text. With `renew`, a task is scored again if its stored result comes from a release that did
+    not measure bits per byte.
     """
     check_decoder(parent)
     check_reads_text(parent)
     plans: list[Evaluation] = []
     for task in tasks:
         identity: dict[str, Any] = {"measure": "zero-shot", "task": task.name}
-        reading = _reading(parent, task, literal_end)
-        identity |= reading | lossy_identity(parent)
+        tokenization = _tokenization_identity(parent, task, literal_end)
+        identity |= tokenization | lossy_identity(parent)
         if isinstance(task, HarnessTask):
             identity |= {"harness": version("lm_eval"), "limit": task.limit, "seeded": True}
-            if MAIN_METRICS.get(task.name, "acc") != "acc":  # a stored run without this key counts with acc
+            if MAIN_METRICS.get(task.name, "acc") != "acc":  # stored runs without this key use acc
                 identity["headline"] = MAIN_METRICS[task.name]
         else:
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
@@ -101,9 +102,9 @@ def plan_zero_shot(
             "kind": "evaluate",
             "measure": "zero-shot",
             "hardware": {"batch_size": batch_size},
-            # These two are for a run that fails. Measuring replaces them.
+            # Placeholders for a run that fails. A successful measurement replaces these two.
             "task": {"name": task.name, "stand_in": False},
-            "data": _data_record(parent, reading, {}),
+            "data": _data_record(parent, tokenization, {}),
         }
         measure = partial(_measure, parent, task, batch_size, literal_end)
         plan = Evaluation(parent, task.name, runs, identity, record, measure)
@@ -112,35 +113,38 @@ def plan_zero_shot(
 
 
 def _stored_or_renewed(plan: Evaluation, renew: bool) -> Evaluation:
-    """A run is written once, so scoring again takes a second name. Once that run is finished, everybody gets it."""
+    """Returns the plan, or a renewed copy with another identity, because a stored run cannot be overwritten.
+
+    Once the renewed run is finished, it is always used, even without `renew`.
+    """
     renewed = replace(plan, identity={**plan.identity, "renewed": True})
     if renewed.run.manifest is not None:
         return renewed
-    # `cut_items` came with the bits per byte, which some tasks never have.
+    # Check for `cut_items`, which was added in the same release as bits per byte: some tasks never have the latter.
     if renew and plan.run.manifest is not None and "cut_items" not in plan.run.summary:
         return renewed
     return plan
 
 
-def _data_record(parent: Run, reading: dict[str, Any], facts: dict[str, Any]) -> DataRecord:
+def _data_record(parent: Run, tokenization: dict[str, Any], facts: dict[str, Any]) -> DataRecord:
     """Returns the `data` section of run.json. Its hash covers the parent's training data and the items."""
-    digest = identity_hash({"parent": parent.info["data"]["hash"], "items": facts.get("items_sha256"), **reading})
+    digest = identity_hash({"parent": parent.info["data"]["hash"], "items": facts.get("items_sha256"), **tokenization})
     return data_record(digest, facts)
 
 
-def _reading(parent: Run, task: RequestTask | HarnessTask, literal_end: bool | None) -> dict[str, Any]:
-    """Keeps scores with a start token, or with end-of-text tokens inside the items, apart from those without."""
-    reading: dict[str, Any] = {}
+def _tokenization_identity(parent: Run, task: RequestTask | HarnessTask, literal_end: bool | None) -> dict[str, Any]:
+    """Returns identity entries for the tokenisation: a start token, or end-of-text tokens inside the items."""
+    tokenization: dict[str, Any] = {}
     if start := start_tokens(parent):
-        reading["start"] = start
-    if isinstance(task, HarnessTask):  # whose items are not known yet
+        tokenization["start"] = start
+    if isinstance(task, HarnessTask):  # its items are not known yet
         if literal_end is not None:
-            reading["literal_end_of_text"] = literal_end
-        return reading
+            tokenization["literal_end_of_text"] = literal_end
+        return tokenization
     marks = end_marks_of(parent, literal_end)
     if any(has_mark(request.context + request.continuation, marks) for request in task.requests):
-        reading["documents_end_at"] = marks
-    return reading
+        tokenization["documents_end_at"] = marks
+    return tokenization
 
 
 def _measure(
@@ -153,7 +157,7 @@ def _measure(
 
         kind = "harness"
         summary, facts = score_task(task, scorer)
-        _check_is_known(task.name, scorer)
+        _check_unknown_share(task.name, scorer)
         files = {}
     else:
         kind = task.kind
@@ -169,7 +173,7 @@ def _measure(
         "headline": summary["headline"]["metric"],
         "stand_in": False,
     }
-    data = _data_record(parent, _reading(parent, task, literal_end), facts)
+    data = _data_record(parent, _tokenization_identity(parent, task, literal_end), facts)
     summary["tokenizer_drops"] = lost_parts(scorer.tokenizer, scorer.unknown_share)
     if summary["tokenizer_drops"]:
         summary.pop("bits_per_byte", None)
@@ -177,8 +181,8 @@ def _measure(
     return Result({"task": task.name, **summary}, {"task": task_record, "data": data}, files)
 
 
-def _check_is_known(task: str, scorer: Scorer) -> None:
-    """Raises BadInput if the tokenizer lacks characters of the task: answers that differ in those would tie."""
+def _check_unknown_share(task: str, scorer: Scorer) -> None:
+    """Raises BadInput if the tokenizer lacks characters of the task, because answers that differ in them would tie."""
     if scorer.unknown_share > TOLERATED_UNKNOWN:
         message = f"{scorer.unknown_share:.1%} of the text is unknown to the model's tokenizer"
         raise BadInput(Problem(message, task, hint="leave this task out, or use a model with a byte_bpe tokenizer"))
@@ -192,7 +196,7 @@ def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
         encoded = [scorer.encode(request.context, request.continuation) for request in item.requests]
         n_cut_items += any(request.is_cut(scorer.length) for request in encoded)
         requests += encoded
-    _check_is_known(task.name, scorer)
+    _check_unknown_share(task.name, scorer)
     all_scores = iter(scorer.score(requests))
     scores = [list(islice(all_scores, len(item.requests))) for item in task.items]  # by item
     too_long = [request for request in requests if request.is_cut(scorer.length)]

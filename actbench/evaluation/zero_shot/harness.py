@@ -1,4 +1,4 @@
-"""actbench's decoders as a model of lm-evaluation-harness 0.4 (extra `eval`), and its tasks scored with them."""
+"""Wraps actbench's GPTs as a model for lm-evaluation-harness 0.4 (extra `eval`), and scores its tasks with them."""
 
 import contextlib
 import os
@@ -33,16 +33,16 @@ from actbench.files import user_path
 from actbench.store import Run, identity_hash
 from actbench.store.schema import Summary
 
-# A task that is not in MAIN_METRICS counts with the first of these that it reports.
+# For a task that is not in MAIN_METRICS, the headline metric is the first of these that the task reports.
 HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")
-IN_HARNESS = {"lambada": "lambada_openai"}  # there, "lambada" is the tag of two tasks
+IN_HARNESS = {"lambada": "lambada_openai"}  # in the harness, "lambada" is a tag for two tasks
 RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
-MAX_GENERATED = 256  # tokens, unless the task says
+MAX_GENERATED = 256  # tokens, unless the task sets its own limit
 
 
 @register_model("actbench")
 class ActbenchLM(TemplateLM):
-    """A finished decoder. Importing this module registers it: model="actbench", model_args="run=runs/NAME".
+    """A pre-trained GPT. Importing this module registers it: model="actbench", model_args="run=runs/NAME".
 
     The harness encodes requests with its own code; actbench computes the log-likelihoods.
     """
@@ -50,15 +50,15 @@ class ActbenchLM(TemplateLM):
     def __init__(
         self, run: str | Path | None = None, batch_size: int | str = 32, scorer: Scorer | None = None, **_: Any
     ):
-        """Takes a run's folder, or a scorer. Raises BadInput for a run that is not a decoder."""
+        """Takes a run's folder, or a scorer. Raises BadInput for a run that is not a GPT."""
         super().__init__()
         decoder = Run(user_path(run or ""))
         size = 32 if str(batch_size).startswith("auto") else int(batch_size)
         self.scorer = scorer or Scorer(decoder, load_on_device(decoder), size)
-        self._cut: set[tuple[str, ...]] = set()  # the texts of each request that was longer than the model's window
+        self._cut: set[tuple[str, ...]] = set()  # the texts of each request that exceeded the context length
 
     def has_cut(self, sample: Sample) -> bool:
-        """Whether one of the requests of an item that it has answered was longer than its window."""
+        """Whether any request of this already scored item exceeded the model's context length."""
         for arguments in sample["arguments"]:
             texts = tuple(argument for argument in arguments if isinstance(argument, str))
             if texts in self._cut:
@@ -138,7 +138,7 @@ def check_name(name: str) -> None:
 
 
 def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, Any]]:
-    """Scores a task zero-shot. Returns the run's summary, and facts on the items.
+    """Scores a task zero-shot. Returns the run's summary, and metadata of the items.
 
     Raises BadInput as `_load` does, and for tasks that the harness rejects as multimodal or unsafe; RunFailed for a
     task that reports none of the metrics in HEADLINES.
@@ -147,7 +147,7 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
     name = IN_HARNESS.get(task.name, task.name)
     loaded = _load(name)
     model = ActbenchLM(scorer=scorer)
-    os.environ["DISABLE_MULTIPROC"] = "1"  # or the harness forks to bootstrap while torch's threads are running
+    os.environ["DISABLE_MULTIPROC"] = "1"  # otherwise the harness forks to bootstrap while torch's threads are running
     try:
         with contextlib.redirect_stdout(sys.stderr):
             output = evaluate(model, loaded, limit=task.limit, bootstrap_iters=RESAMPLES)
@@ -171,7 +171,7 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
 
 
 def _summary_with_bits(name: str, tasks: dict[str, Any], output: dict[str, Any], items: int) -> Summary:
-    """Adds to the harness' results the bits per byte, and the main metric where it leaves that out, as for MMLU."""
+    """Summarises the harness' results, adding bits per byte, and the main metric if it is missing, as for MMLU."""
     results = output["results"].get(name, {})
     scored = scored_items(name, tasks, output["samples"])
     if scored is None:
@@ -223,7 +223,7 @@ def _metric(key: str) -> str:
 
 
 def _items_hash(samples: list[dict[str, Any]], marks: tuple[str, ...]) -> str:
-    """Hashes the items. Those with an end-of-text token are other items than those that have it as ordinary text."""
+    """Hashes the items. The hash differs if an end-of-text token in them is read as a token, not as ordinary text."""
     content: dict[str, Any] = {"items": [[sample["doc_hash"], sample["prompt_hash"]] for sample in samples]}
     if any(_has_mark(sample, marks) for sample in samples):
         content["documents_end_at"] = marks

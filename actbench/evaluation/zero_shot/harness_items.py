@@ -1,4 +1,4 @@
-"""Reads the samples that lm-evaluation-harness logs as items, for the metrics that it does not report itself."""
+"""Converts the samples that lm-evaluation-harness logs to items, to compute metrics that it does not report."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -10,7 +10,7 @@ Sample = Mapping[str, Any]  # an item's `doc`, the `arguments` of its requests, 
 
 
 def each_once(samples: Mapping[str, Sequence[Sample]]) -> Iterator[tuple[str, Sample]]:
-    """Yields each item's sample, with the name of its task. The harness logs it once for each of the task's filters."""
+    """Yields (task name, sample) once per item. The harness logs an item once for each of the task's filters."""
     for name, of_task in samples.items():
         by_item = {sample["doc_id"]: sample for sample in of_task}
         for sample in by_item.values():
@@ -20,7 +20,7 @@ def each_once(samples: Mapping[str, Sequence[Sample]]) -> Iterator[tuple[str, Sa
 def scored_items(
     name: str, tasks: Mapping[str, Any], samples: Mapping[str, Sequence[Sample]]
 ) -> tuple[RequestTask, list[list[Score]]] | None:
-    """Returns the items of the harness' tasks as one task, and their scores; None unless each has one right answer."""
+    """Returns the harness' tasks merged into one, and its scores. None unless each item has one right answer."""
     items = []
     scores = []
     for task_name, sample in each_once(samples):
@@ -35,7 +35,7 @@ def scored_items(
 
 def _item(task: Any, sample: Sample) -> Item | None:
     if task.config.process_results is not None or task.config.doc_to_target is None:
-        return None  # its own code says what is right, and its target may be a placeholder
+        return None  # the task's own code decides what is correct, and its target may be a placeholder
     item_id = str(sample["doc_id"])
     if task.OUTPUT_TYPE == "loglikelihood":
         return Item(item_id, (Request(*sample["arguments"][0]),))
@@ -49,5 +49,5 @@ def _item(task: Any, sample: Sample) -> Item | None:
         gold = choices.index(gold)
     if gold not in range(len(choices)):  # several are right, or none
         return None
-    with_question = sample["arguments"][: len(choices)]  # for acc_mutual_info, the choices follow again without it
+    with_question = sample["arguments"][: len(choices)]  # acc_mutual_info repeats the choices without the question
     return Item(item_id, tuple(Request(*texts) for texts in with_question), int(gold))

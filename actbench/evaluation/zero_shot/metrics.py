@@ -1,6 +1,6 @@
 """Turns the log-likelihoods of a task's continuations into its metrics, each with its standard error over items.
 
-The accuracies are those of lm-evaluation-harness 0.4. The bits per byte are OLMo's `bpb`, as PolyCom's code has it.
+The accuracies are those of lm-evaluation-harness 0.4. Bits per byte is OLMo's `bpb`, as implemented in PolyCom's code.
 """
 
 import math
@@ -13,7 +13,7 @@ from actbench.evaluation.perplexity import perplexity_of
 from actbench.store.schema import Summary
 
 Score = tuple[float, bool]  # a continuation's log-likelihood, and whether greedy decoding gives it
-# By metric, what a continuation's log-likelihood is divided by.
+# For each metric, the length by which a continuation's log-likelihood is normalised.
 LENGTHS: dict[str, Callable[[str], int]] = {
     "acc": lambda _: 1,
     "acc_norm": len,
@@ -24,10 +24,11 @@ LENGTHS: dict[str, Callable[[str], int]] = {
 def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
     """Returns `scores` by metric as fractions, and their `standard_errors` (None for a single item), as JSON data.
 
-    acc: the likeliest continuation is correct; for a last word, greedy decoding produces it. acc_norm divides
-    log-likelihoods by the continuation's length in characters, acc_bytes in UTF-8 bytes. Pair tasks report the mean
-    over paradigms, and `paradigms`. Last-word tasks also report whole-word `perplexity`, None on overflow.
-    The `bits_per_byte` are no fraction, so they stand beside `scores`.
+    acc counts an item if its likeliest continuation is correct or, in a last-word task, if greedy decoding produces the
+    word. acc_norm divides log-likelihoods by the continuation's length in characters, and acc_bytes by its length in
+    UTF-8 bytes. Minimal-pair tasks report the mean over paradigms, and each of the `paradigms`. Last-word tasks also
+    report whole-word `perplexity`, or None on overflow. `bits_per_byte` is not a fraction, so it is a separate key
+    outside `scores`.
     """
     lengths = LENGTHS if task.kind == "choice" else {"acc": LENGTHS["acc"]}
     accuracies: dict[str, float] = {}
@@ -49,7 +50,7 @@ def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
 
 
 def bits_per_byte(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
-    """Returns the mean over items of -log2 p(right answer) / its UTF-8 bytes; nothing if such an answer is empty."""
+    """Returns the mean over items of -log2 p(right answer) / its UTF-8 bytes. Empty if any right answer is empty."""
     values = []
     for item, item_scores in zip(task.items, scores, strict=True):
         nats, _ = item_scores[item.gold]

@@ -1,4 +1,4 @@
-"""A decoder's log-likelihood of a continuation given its context, as lm-evaluation-harness 0.4 defines it.
+"""A GPT's log-likelihood of a continuation given its context, as lm-evaluation-harness 0.4 defines it.
 
 Everything is computed in fp32 with right padding, which a causal model ignores, so batch size affects scores only
 through rounding. Shapes: B rows, T time, S scored tokens of a batch, D model width, V vocabulary.
@@ -25,7 +25,7 @@ from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
 CHUNK = 4  # logits are computed for CHUNK * D tokens at a time, as in the loss
-SAMPLE = 100_000  # tokens, which tell how many a tokenizer does not know
+SAMPLE = 100_000  # number of tokens from which the fraction of unknown tokens is estimated
 
 
 class Request(NamedTuple):
@@ -35,48 +35,48 @@ class Request(NamedTuple):
     continuation: list[int]
 
     def is_cut(self, length: int) -> bool:
-        """Whether a model that reads `length` tokens misses its start. The last token is predicted, but not read."""
+        """Whether the request is left-truncated at a context of `length` tokens. The last token is not an input."""
         return len(self.context) + len(self.continuation) - 1 > length
 
 
 class Scorer:
-    """A decoder on its device, and its tokenizer. `length` is the largest number of tokens that it can attend to.
+    """Scores continuations with a GPT and its tokenizer. `length` is the model's context length.
 
     Generation ends at any of the tokens in `stops`.
     """
 
     def __init__(self, run: Run, model: Any, batch_size: int, literal_end: bool | None = None):
-        """`model` is the run's; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
+        """`model` is the run's model. For `literal_end`, see Text. Raises BadInput unless the run is a finished GPT."""
         self.length = check_decoder(run).recipe.context_length
         self.model: Gpt = model.eval()
         self.batch_size = batch_size
         self.device = next(model.parameters()).device
         self.tokenizer = load(run.file(TOKENIZER))
-        self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
+        self.tokenizer.encode_special_tokens = True  # as in training, only end marks become special tokens
         self.start = start_tokens(run)
         special = special_tokens(self.tokenizer)
-        self._first_tokens: list[int] = []  # of all texts that it has read
-        self._first_bytes = 0  # the size of the texts that those stand for
+        self._sample_tokens: list[int] = []  # about the first SAMPLE tokens of the texts encoded so far
+        self._sample_bytes = 0  # the size in bytes of the text that those tokens encode
         self._run_id = run.id
         self._end = special.end
         self.end_marks = () if special.end is None else end_marks_of(run, literal_end)
         self.stops = {self.tokenizer.token_to_id(token) for token in special.ends}
-        self._before_texts = special.start if run.imported else special.end  # training here adds no start token
+        self._prefix_token = special.start if run.imported else special.end  # actbench trains without a start token
 
     @property
     def end_of_text(self) -> int:
-        """The token that ends a text. Raises BadInput if the tokenizer has none, as one of characters."""
+        """The id of the end-of-text token. Raises BadInput if the tokenizer has none, like a character tokenizer."""
         return self._id(self._end)
 
     @property
     def empty_context(self) -> list[int]:
-        """The tokens that stand for no text. Raises BadInput if the tokenizer has none."""
-        return list(self.start) or [self._id(self._before_texts)]
+        """The tokens that represent an empty context. Raises BadInput if the tokenizer has none."""
+        return list(self.start) or [self._id(self._prefix_token)]
 
     @property
     def unknown_share(self) -> float:
-        """The share of the texts read so far that the tokenizer does not know."""
-        return unknown_share(self.tokenizer, np.array(self._first_tokens), self._first_bytes)
+        """The fraction of the texts encoded so far that is unknown to the tokenizer."""
+        return unknown_share(self.tokenizer, np.array(self._sample_tokens), self._sample_bytes)
 
     def _id(self, special_token: str | None) -> int:
         token_id = None if special_token is None else self.tokenizer.token_to_id(special_token)
@@ -86,15 +86,15 @@ class Scorer:
         return token_id
 
     def tokens(self, text: str) -> list[int]:
-        """Returns a text's tokens. The only special one among them is the end of text, where the text has it."""
+        """Encodes a text. The only special token in the result is end-of-text, wherever the text spells it out."""
         tokens: list[int] = []
         for number, document in enumerate(split_text(text, self.end_marks)):
             if number:
                 tokens.append(self.end_of_text)
             tokens += self.tokenizer.encode(document, add_special_tokens=False).ids
-        if len(self._first_tokens) < SAMPLE:
-            self._first_tokens += tokens
-            self._first_bytes += len("".join(split_text(text, self.end_marks)).encode())
+        if len(self._sample_tokens) < SAMPLE:
+            self._sample_tokens += tokens
+            self._sample_bytes += len("".join(split_text(text, self.end_marks)).encode())
         return tokens
 
     def encode(self, context: str, continuation: str) -> Request:
@@ -129,7 +129,7 @@ class Scorer:
         for start in range(0, len(longest_first), self.batch_size):
             rows = longest_first[start : start + self.batch_size]
             windows = []
-            request_numbers = []  # of each window
+            request_numbers = []  # the request that each window belongs to
             for row, inputs in enumerate(rows):
                 for number, targets in by_inputs[inputs]:
                     windows.append((row, targets))

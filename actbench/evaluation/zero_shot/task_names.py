@@ -1,4 +1,4 @@
-"""The tasks that are known without lm-evaluation-harness, and how a task of the harness is named."""
+"""The zero-shot tasks that work without lm-evaluation-harness, and a reference to a task of the harness."""
 
 from dataclasses import dataclass
 
@@ -9,7 +9,7 @@ LOCAL = ("piqa", "arc_easy", "sciq", "boolq", "lambada", BLIMP)  # with --data, 
 
 @dataclass(frozen=True)
 class HarnessTask:
-    """A task of lm-evaluation-harness by its name there, with the first `limit` items or all of them."""
+    """A task of lm-evaluation-harness, by its name in the harness. `limit` keeps only the first items; None, all."""
 
     name: str
     limit: int | None
