@@ -1,9 +1,9 @@
-"""From runs to verdicts. Every command decides here, once; the packages above only render what was found.
+"""Statistical analysis of runs. Every command gets its verdicts from this package, and only renders them.
 
-    run folders (from_runs.py) | other trainers' logs (actbench/verdict) | the rows of our own results
+    run folders (from_runs.py) | other trainers' logs (actbench/verdict) | the published results
         -> observations.py: one value of one run, and what makes a comparison unfair
-        -> findings.py: `compare` pairs them by seed, tests them, and corrects each family of tests
-        -> verdicts.py: the rule that reads a verdict off a confidence interval
+        -> findings.py: `compare` pairs them by seed, tests them, and applies Holm's correction
+        -> verdicts.py: the rule that turns a confidence interval into a verdict
 
 comparisons.py groups run folders (cohorts.py, suites.py), and chooses which variants to compare. claims.py and
 trials.py draw the conclusions of a study and of `actbench try` from the findings.

@@ -3,9 +3,9 @@ Statistical Precipice* (arXiv:2108.13264): interquartile mean, probability of im
 
 S seeds, T tasks: scores are (S, T), with one row per pre-training seed, already averaged over fine-tuning seeds.
 
-Intervals are bootstrapped over seeds. Each resample is shared by all tasks and both sides, since their scores come
-from the same pre-trained models. They are expanded percentile intervals (Hesterberg 2015, *What Teachers Should Know
-About the Bootstrap*), as the plain ones are too narrow; fewer than ENOUGH_PAIRS seeds have none.
+Confidence intervals are bootstrapped over seeds. Each resample is shared by all tasks and both sides, since their
+scores come from the same pre-trained models. Ordinary percentile intervals are too narrow, so expanded ones are used
+(Hesterberg 2015, *What Teachers Should Know About the Bootstrap*). An interval needs at least ENOUGH_PAIRS seeds.
 """
 
 import math
@@ -48,7 +48,7 @@ class FinetuneResult(Summary):
 
 
 class Bootstrapped(NamedTuple):
-    """A number and its interval; the interval is None below ENOUGH_PAIRS seeds."""
+    """A statistic and its bootstrap confidence interval, which is None with fewer than ENOUGH_PAIRS seeds."""
 
     value: float
     interval_95: Interval | None
@@ -65,11 +65,11 @@ class TaskScores:
     runs: tuple[str, ...]
     scores: Array  # (S, T)
     baseline: Array | None  # the baseline's scores; None for the baseline itself, or if there is none
-    against: str | None = None  # the label of `baseline`, if that has another attention or scale than usual
+    against: str | None = None  # the label of `baseline`, if it has a non-default attention or scale
 
     @property
     def mean(self) -> Spread:
-        """The plain mean over tasks."""
+        """The unweighted mean over tasks, with its standard deviation over seeds."""
         return spread(self.scores.mean(1))
 
     @property
@@ -80,7 +80,10 @@ class TaskScores:
 
 
 def by_suite(comparisons: Sequence[Comparison]) -> dict[str, list[Comparison]]:
-    """Returns the comparisons of each suite with several tasks, by its model, and by its heading too if need be."""
+    """Returns the comparisons of each suite that has several tasks.
+
+    The key is the model's name, followed by the suite's heading if the model has several such suites.
+    """
     by_cohort = grouped(comparisons, lambda comparison: comparison.cohort)
     averaged = [suite for suite in suites(by_cohort) if len(suite.tasks) > 1]
     uses = Counter(suite.name for suite in averaged)
@@ -92,7 +95,7 @@ def by_suite(comparisons: Sequence[Comparison]) -> dict[str, list[Comparison]]:
 
 
 def over_tasks(comparisons: Sequence[Comparison], aggregate: Aggregate = mean_by_pretraining) -> list[TaskScores]:
-    """Collects the scores of each variant in every suite with several tasks, if a seed covers them all."""
+    """Collects each variant's scores in every suite with several tasks, for the seeds that cover all tasks."""
     results = []
     for model, of_model in by_suite(comparisons).items():
         tasks = tuple(sorted({str(comparison.cohort.task) for comparison in of_model}))
@@ -115,7 +118,7 @@ def over_tasks(comparisons: Sequence[Comparison], aggregate: Aggregate = mean_by
 
 
 def _pairs(comparisons: Sequence[Comparison]) -> tuple[dict[Cohort, Variant], dict[Cohort, Variant]]:
-    """Returns the variants and their partners by cohort, each with only the seeds that both have."""
+    """Returns the variants and their baselines by cohort, each restricted to the seeds that both have."""
     variants, partners = {}, {}
     for comparison in comparisons:
         if comparison.partner is not None:
@@ -150,15 +153,15 @@ def mean_over_tasks(results: Sequence[FinetuneResult], tasks: Collection[str]) -
 
 
 def how_counted(sets: Mapping[str, Collection[str]]) -> str:
-    """Returns a sentence on which score represents each task; `sets` are the scored evaluation sets per task."""
+    """Returns a sentence on which score represents each task. `sets` lists each task's scored evaluation sets."""
     several = [f"{task} with the mean of {' and '.join(names)}" for task, names in sets.items() if len(names) > 1]
     if "mnli" in sets and len(sets["mnli"]) == 1:
         several = [f"mnli with {next(iter(sets['mnli']))} only, since dev_mismatched is missing"]
-    return "; ".join(["Each task counts with one number, its headline score", *several]) + "."
+    return "; ".join(["Each task contributes one number, its headline score", *several]) + "."
 
 
 def interquartile_mean(scores: Array) -> Bootstrapped:
-    """Returns the mean of the middle half of all scores: hardly moved by outliers, and steadier than the median."""
+    """Returns the mean of the middle half of all scores. It is robust to outliers, and less noisy than the median."""
     return _estimate(lambda seeds: _iqm(scores[seeds]), len(scores))
 
 
@@ -185,7 +188,7 @@ def probability_of_improvement(treatment: Array, baseline: Array) -> Bootstrappe
 
 
 def performance_profile(scores: Array, thresholds: Array) -> tuple[Array, tuple[Array, Array] | None]:
-    """Returns the fraction of (S, T) scores above each threshold, and its 95 % band; a higher curve is better."""
+    """Returns the fraction of (S, T) scores above each threshold, and its 95% confidence band. Higher is better."""
     above = (scores[:, :, None] > thresholds).mean(1)  # (S, thresholds)
     band = _bootstrap(above, np.mean) if len(scores) >= ENOUGH_PAIRS else None
     return above.mean(0), band

@@ -85,13 +85,13 @@ class FitIdentity(TypedDict):
 
 
 class FitResult(TypedDict):
-    """A fit's file has these keys besides its identity. The errors are in the order of the seeds."""
+    """The keys of a stored fit besides its identity. The errors are in the order of the seeds."""
 
     width: Integer
     parameters: Integer
     rms: list[Number]
     largest: list[Number]
-    sha256: NotRequired[str]  # of the other keys
+    sha256: NotRequired[str]  # checksum of the other keys
 
 
 class StoredFits(NamedTuple):
@@ -102,7 +102,7 @@ class StoredFits(NamedTuple):
 
 
 def check_request(request: ApproximationSection) -> None:
-    """Raises BadInput for unknown targets and activations and for sizes too small, each named by its flag."""
+    """Raises BadInput for an unknown target or activation, or a size that is too small. Errors name the flag."""
     unknown = [name for name in request.targets if name not in TARGETS]
     problems = [Problem(f"unknown target '{name}'", "--targets", hint=nearest(name, list(TARGETS))) for name in unknown]
     for name in request.activations:
@@ -120,11 +120,11 @@ def check_request(request: ApproximationSection) -> None:
 
 
 def width_of(activation: str, size: int, dimensions: int) -> int:
-    """Returns the width of the largest network with at most `size` parameters. Raises BadInput where there is none."""
+    """Returns the width of the largest network with at most `size` parameters. Raises BadInput if none fits."""
     smallest, next_larger = (Network(activation, width, dimensions).size for width in (1, 2))
     if smallest > size:
         message = f"a network with {activation} has at least {smallest} parameters"
-        raise BadInput(Problem(message, "--sizes", hint="raise it"))
+        raise BadInput(Problem(message, "--sizes", hint="use larger sizes"))
     return 1 + (size - smallest) // (next_larger - smallest)
 
 
@@ -135,7 +135,7 @@ def fit_once(target: str, activation: str, size: int, seeds: Sequence[int], runs
         log.info(f"fitting {activation} to {target}, {size} parameters")
         path.parent.mkdir(parents=True, exist_ok=True)
         threads = torch.get_num_threads()
-        torch.set_num_threads(1)  # matrices this small are slower on two
+        torch.set_num_threads(1)  # matrices this small are slower with two threads
         try:
             data = {**identity, **_fit(target, activation, size, seeds)}
             write_json(path, {**data, "sha256": data_sha256(data)})
@@ -145,7 +145,7 @@ def fit_once(target: str, activation: str, size: int, seeds: Sequence[int], runs
 
 
 def stored_fits(request: ApproximationSection, runs: Path) -> StoredFits:
-    """Returns the fits that are stored and can be read, and fits nothing."""
+    """Returns the requested fits that are already stored and readable. Does not run any missing fit."""
     fits = []
     for combination in request.combinations:
         with contextlib.suppress(BadInput, FileNotFoundError):
@@ -167,13 +167,13 @@ def slopes(fits: Sequence[Fit]) -> dict[str, float]:
 
 
 def mean_slope(by_seed: dict[str, float]) -> Difference:
-    """The mean of the seeds' `slopes`, with its interval."""
+    """Returns the mean of the per-seed `slopes`, with its confidence interval."""
     return t_test(by_seed.values())
 
 
 def piecewise_bound(pieces: int) -> float:
     """Returns the maximum error of the best piecewise linear fit to x^2 on [-1, 1] with `pieces` segments."""
-    return 1 / (2 * pieces**2)  # on a piece of length h = 2 / pieces the best line misses x^2 by h^2 / 8
+    return 1 / (2 * pieces**2)  # on a segment of length h = 2 / pieces, the best line is off by h^2 / 8
 
 
 def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, FitIdentity]:
@@ -198,7 +198,7 @@ def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs:
 
 
 def _read(path: Path, identity: FitIdentity) -> Fit:
-    damaged = BadInput(Problem("damaged: not the fit that was stored", str(path), hint="remove it"))
+    damaged = BadInput(Problem("damaged: the stored fit is unreadable or was modified", str(path), hint="remove it"))
     try:
         data = check(json.loads(path.read_text(encoding="utf-8")), FitResult, str(path))
         seeds = [str(seed) for seed in identity["seeds"]]

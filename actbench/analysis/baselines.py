@@ -1,4 +1,4 @@
-"""The baseline of each model, in a study whose models do not all have the same."""
+"""Chooses each model's baseline. The models of one study may have different baselines."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,13 +12,13 @@ USUAL = ("gelu", "swiglu")
 
 @dataclass(frozen=True)
 class Baselines:
-    """The usual baseline, and the exceptions by their recipe's name."""
+    """The default baseline (`usual`), and the baselines of individual models by recipe name."""
 
     usual: str
     by_model: Mapping[str, str]
 
     def __str__(self) -> str:
-        """Names them in a heading that is about all models."""
+        """Returns the generic word for headings that cover all models."""
         return "baseline"
 
 
@@ -33,7 +33,10 @@ def baseline_in(cohort: Cohort, baseline: Baseline) -> str:
 
 
 def default_baseline(runs: Sequence[Run]) -> Baseline:
-    """GELU or, in a model that compares other activations only, SwiGLU or else the one that was trained first."""
+    """Returns the baseline to use if the user names none.
+
+    For each model with several activations, it is GELU if present, else SwiGLU, else the activation trained first.
+    """
     by_model = {}
     oldest_first = sorted(runs, key=lambda run: (run.info["created"], run.id))
     for model, of_model in grouped(oldest_first, lambda run: run.recipe.name).items():

@@ -1,8 +1,9 @@
-"""A study's pre-registered claims: their verdicts, and when they were stated.
+"""A study's claims: their verdicts, and whether they were pre-registered.
 
-A claim is one-sided: in every model it is about, the activation's result is lower (or higher) than its rival's by
-more than a margin. Stated before the runs, it is a family of tests of its own; stated later, its paired t-test is
-corrected together with the model's other comparisons. A claim about shapes has no rival: see layer_shapes.py.
+A claim is one-sided: in every model that it covers, the activation's result is lower (or higher) than its baseline's by
+more than a margin. A claim that was stated before the runs is its own family of comparisons for Holm's correction. A
+claim that was stated later is corrected together with the model's other comparisons. A claim about the shapes of
+learned functions has no baseline: see layer_shapes.py.
 """
 
 import re
@@ -27,49 +28,52 @@ from actbench.analysis.verdicts import ClaimVerdict as Verdict
 from actbench.config.section import NonNegativeFloat, Positive, Section, Several
 from actbench.errors import BadInput
 
-Test = tuple[float | None, Interval | None]  # a corrected p, and the interval that agrees with it
+Test = tuple[float | None, Interval | None]  # a Holm-adjusted p-value, and the matching confidence interval
 
 
 def _as_text(figure: object) -> object:
-    """YAML reads -0.019 as a number. It is shown as our own differences are, with its sign."""
+    """Formats a number with an explicit sign, like actbench's own differences. YAML parses -0.019 as a number."""
     return f"{figure:+}".replace("-", "\N{MINUS SIGN}") if type(figure) in (int, float) else figure
 
 
-def _a_size(size: object) -> object:
-    """Gives one message, where pydantic would give one for each of the two types."""
+def _checked_train_size(size: object) -> object:
+    """Validates `train_size` with one error message. Pydantic would give one for each member of the union."""
     if size in (None, "all") or (type(size) is int and size > 0):
         return size
     raise ValueError(f"'{size}' is not a number of examples (a number, or all)")
 
 
 class Claim(Section):
-    """What a study claims: `activation` against a rival, in pre-training, on one `task`, or on a mean over tasks."""
+    """A claim that `activation` beats a baseline in pre-training, on one `task`, or on a mean over tasks."""
 
     text: Annotated[str, Field(min_length=1)]
     """the claim in your words"""
     activation: str
-    """its name or, where several variants have that name, a label as the report shows it"""
+    """the activation's name. If several variants have that name, give the label that the report shows"""
     against: str | None = None
-    """its rival in one of the study's `comparisons`; null: the baseline"""
+    """the activation to compare with; the pair must be one of the study's `comparisons`. null: the study's baseline"""
     model: str | None = None
-    """a recipe's name; null: every model of the study"""
+    """the name of the recipe that the claim is about; null: every model of the study"""
     measure: Quantity | None = None
-    """[what is compared](studies.md#measures); null: the score on `task` or, without one, the loss"""
+    """[the metric to compare](studies.md#measures); null: the score on `task`, or the loss if there is no task"""
     task: str | None = None
-    """one task or text; or `glue`, `zero-shot`, `probes` or `texts` for [the mean](statistics.md#several-tasks) of all
-    of that kind. A loss without a task is the validation loss after pre-training"""
-    train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_a_size)] = None
-    """only the fine-tunings with this many examples; null: the claim must hold with each number that the study has"""
+    """one task or evaluation corpus. `glue`, `zero-shot`, `probes` (the synthetic tasks) or `texts` (the evaluation
+    corpora) selects [the mean](statistics.md#several-tasks) over that group. Without a task, the loss is the validation
+    loss after pre-training"""
+    train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_checked_train_size)] = None
+    """restricts the claim to fine-tuning with this many training examples; null: the claim must hold at every
+    training-set size in the study"""
     direction: Literal["lower", "higher"] | None = None
-    """than the rival; null: the better one. The measures of an analysis have none"""
+    """whether the activation's result is claimed to be lower or higher than the baseline's; null: the better direction.
+    The metrics of an analysis, such as a rank, have no better direction"""
     margin: NonNegativeFloat = 0.0
-    """the minimum difference, in the measure's unit"""
+    """the minimum difference that is claimed, in the metric's unit"""
     about: Literal["result", "shapes"] = "result"
-    """`result`: the `measure`. `shapes`: the functions learned in pre-training
-    [differ by layer](statistics.md#shapes-by-layer); that takes no `against`, `task`, `direction` or `margin`"""
+    """`result`: the claim is about the `measure`. `shapes`: it says that the functions learned in pre-training [differ
+    by layer](statistics.md#shapes-by-layer), and takes no `against`, `task`, `direction` or `margin`"""
     paper: Annotated[str, BeforeValidator(_as_text)] = ""
-    """the published difference, as a number or in words; it is shown beside yours. For a score on one task, the
-    report says whether your interval holds that number"""
+    """the published difference, as a number or in words; it is shown beside yours. For a score on one task, the report
+    says whether your confidence interval contains that number"""
 
     @property
     def quantity(self) -> Quantity:
@@ -78,12 +82,15 @@ class Claim(Section):
 
     @property
     def is_on_pretraining(self) -> bool:
-        """Whether it needs no follow-up."""
+        """Whether the claim can be judged from pre-training alone, without a downstream job."""
         return self.quantity == "loss" and self.task is None
 
     @property
     def published_points(self) -> float | None:
-        """The paper's figure, if ours is of the same thing. A loss depends on the tokenizer, a mean on its tasks."""
+        """The paper's difference in points, or None unless it is comparable with ours.
+
+        Only a score on one task is comparable: a loss depends on the tokenizer, and a mean on the choice of tasks.
+        """
         figure = re.fullmatch(r"([+-]?\d*\.?\d+)( points?)?", self.paper.replace("\N{MINUS SIGN}", "-"))
         is_one_score = self.quantity == "score" and self.task not in (GLUE, PROBES, ZERO_SHOT)
         return float(figure[1]) if figure and is_one_score else None
@@ -94,11 +101,11 @@ class Claim(Section):
         return self.direction or BETTER.get(self.quantity, "higher")
 
     def spelled_out(self) -> "Claim":
-        """Returns the claim with its defaults stated and without the paper's figure, so that equal tests are equal."""
+        """Returns the claim with explicit defaults and without `paper`, so that equivalent claims compare equal."""
         return self.model_copy(update={"measure": self.quantity, "direction": self.expected_direction, "paper": ""})
 
     def is_about(self, comparison: Comparison) -> bool:
-        """Whether this is the claim's activation against its rival, in one of the claim's models."""
+        """Whether `comparison` is the claim's activation against the claim's baseline, in a model that it covers."""
         cohort = comparison.cohort
         if self.about == "shapes" or not _covers(self, cohort):
             return False
@@ -110,7 +117,7 @@ class Claim(Section):
 
 
 class PlannedMean(Section):
-    """The tasks of one kind, such as "glue", that a study plans for a recipe with one number of examples."""
+    """A planned mean over the tasks of one kind, such as "glue", for one recipe and one training-set size."""
 
     model: str
     kind: str
@@ -130,7 +137,7 @@ class PlannedMean(Section):
         return has_model and (suite.task, first.train_size) == (self.kind, self.train_size)
 
     def is_incomplete_in(self, cohort: Cohort) -> bool:
-        """Whether the cohort is this mean, but lacks one of its tasks."""
+        """Whether the cohort is the suite for this mean, and lacks one of the planned tasks."""
         return isinstance(cohort, Suite) and self.is_plan_of(cohort) and not set(self.tasks) <= set(cohort.tasks)
 
 
@@ -145,11 +152,11 @@ class Statement(Section):
     claim: Claim | None = None
     claims: Several[Claim] = ()
     comparisons: Several[PlannedComparison] = ()
-    means: Several[PlannedMean] = ()  # those that its claims are about
+    means: Several[PlannedMean] = ()  # the means over tasks that the claims are about
 
     @property
     def all_claims(self) -> frozenset[Claim]:
-        """The claims under either key, with their directions spelled out."""
+        """The claims under both `claim` and `claims`, with explicit defaults."""
         claims = self.claims if self.claim is None else (self.claim, *self.claims)
         return frozenset(claim.spelled_out() for claim in claims)
 
@@ -158,7 +165,7 @@ class Statement(Section):
         return {mean.tasks for mean in self.means if mean.is_claimed_by(claim)}
 
     def parts(self) -> dict[str, object]:
-        """Returns its parts, normalised so that equivalent spellings compare equal; None for a missing part."""
+        """Returns the statement's parts, normalised so that equivalent spellings are equal. A missing part is None."""
         pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
         baselines = (self.baseline, self.baselines)
         return {
@@ -182,26 +189,29 @@ class ClaimFinding(NamedTuple):
     """The verdict of one model's runs on the claim.
 
     `p_value` is that of the paired t-test against the margin, adjusted by Holm's method; None without a test.
-    A claim about shapes has an `effect` and its p, and no `difference`.
+    A claim about shapes has an `effect` and its p-value, and no `difference`.
     """
 
     model: str
     verdict: Verdict
     difference: Difference | None = None
     p_value: float | None = None
-    why: str = ""  # the reason that it cannot be judged, or has no p
+    why: str = ""  # why the claim cannot be judged, or has no p-value
     effect: LayerEffect | None = None
     control: ControlTest | None = None
-    holds_paper: bool | None = None  # whether the interval holds the claim's `published_points`
+    holds_paper: bool | None = None  # whether the confidence interval contains the claim's `published_points`
 
     @property
     def failed_control(self) -> ControlTest | None:
-        """The control, if the measure cannot tell it from the baseline."""
+        """The control's test, if the metric fails to distinguish the control from the baseline."""
         return self.control if self.control and not self.control.is_passed else None
 
 
 def changes(statements: Sequence[Statement]) -> Iterator[Change]:
-    """Yields all changes from one statement to the next, oldest first. The first one states claims and comparisons."""
+    """Yields all changes between consecutive statements, oldest first.
+
+    The claims and comparisons of the first statement are reported as "stated".
+    """
     if not statements:
         return
     previous = statements[0].model_copy(update={"claim": None, "claims": (), "comparisons": ()})
@@ -219,7 +229,7 @@ def changes(statements: Sequence[Statement]) -> Iterator[Change]:
 
 
 def _has_same_tasks(claim: Claim, before: Statement, after: Statement) -> bool:
-    """A record that lists no tasks agrees with any."""
+    """Whether the claim covers the same tasks in both statements. True if `before` recorded no tasks."""
     recorded = before.tasks_of(claim)
     return not recorded or recorded == after.tasks_of(claim)
 
@@ -233,7 +243,8 @@ def _verb(before: object, after: object) -> str:
 def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime | None:
     """Returns when the claim, its baseline or the controls were last changed.
 
-    None if a run was finished by then, or without a record. A change to the study's other claims does not count.
+    Returns None if a run had already finished by then, or if no statement was recorded. Changes to the study's other
+    claims are ignored.
     """
     time = None
     for change in changes(statements):
@@ -246,15 +257,15 @@ def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime 
 
 
 def judge(
-    claim: Claim, family: ComparisonSet, means: Sequence[PlannedMean] = ()
+    claim: Claim, results: ComparisonSet, means: Sequence[PlannedMean] = ()
 ) -> tuple[Verdict, tuple[ClaimFinding, ...]]:
     """Returns the worst verdict over all models that the claim covers, and each model's finding.
 
     A claim on one of the study's `means` cannot be judged until each of its tasks has a result.
     """
-    if absent := tuple(_absent_tasks(claim, means, family)):
+    if absent := tuple(_absent_tasks(claim, means, results)):
         return "cannot be judged", absent
-    comparisons = family.pretraining if claim.is_on_pretraining else family.with_derived
+    comparisons = results.pretraining if claim.is_on_pretraining else results.with_derived
     cohorts = dict.fromkeys(each.cohort for each in comparisons if each.cohort.quantity == claim.quantity)
     covered = [cohort for cohort in cohorts if _covers(claim, cohort)]
     if not covered:
@@ -262,58 +273,58 @@ def judge(
             claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, list(cohorts))
         )
         return finding.verdict, (finding,)
-    claimed = {comparison.cohort: comparison for comparison in evidence(claim, family)}
-    tests = _tests(claim, family)
+    claimed = {comparison.cohort: comparison for comparison in evidence(claim, results)}
+    tests = _tests(claim, results)
     findings = []
     for cohort in covered:
         if cohort in claimed:
-            findings.append(_finding(claim, claimed[cohort], family, tests[claimed[cohort]]))
+            findings.append(_finding(claim, claimed[cohort], results, tests[claimed[cohort]]))
         else:
-            lacks_rival = cohort.find_variant(claim.activation) is not None
-            missing = claim.against if claim.against and lacks_rival else claim.activation
+            has_activation = cohort.find_variant(claim.activation) is not None
+            missing = claim.against if claim.against and has_activation else claim.activation
             findings.append(ClaimFinding(cohort.name, "cannot be judged", why=cohort.why_not_found(missing)))
-    for cohort in family.without_results:
+    for cohort in results.without_results:
         if _covers(claim, cohort):
             findings.append(ClaimFinding(cohort.name, "cannot be judged", why="none of its runs is finished"))
     return worst_verdict(findings), tuple(findings)
 
 
-def _absent_tasks(claim: Claim, means: Sequence[PlannedMean], family: ComparisonSet) -> Iterator[ClaimFinding]:
-    suites = [suite for suite in family.suites if suite.quantity == claim.quantity]
+def _absent_tasks(claim: Claim, means: Sequence[PlannedMean], results: ComparisonSet) -> Iterator[ClaimFinding]:
+    suites = [suite for suite in results.suites if suite.quantity == claim.quantity]
     for mean in means:
         present = [suite.tasks for suite in suites if mean.is_plan_of(suite)] or [[]]
         absent = [task for task in mean.tasks if any(task not in tasks for tasks in present)]
         if absent and mean.is_claimed_by(claim):
             size = f" with {mean.train_size} examples" if mean.train_size else ""
             yield ClaimFinding(
-                mean.model, "cannot be judged", why=f"its mean{size} has no result on {', '.join(absent)}"
+                mean.model, "cannot be judged", why=f"the mean over tasks{size} has no result on {', '.join(absent)}"
             )
 
 
 def worst_verdict(findings: Sequence[ClaimFinding]) -> Verdict:
-    """A claim holds only if it holds in every model."""
+    """Returns the worst verdict of the findings, because a claim holds only if it holds in every model."""
     return min((finding.verdict for finding in findings), key=get_args(Verdict).index)
 
 
-def evidence(claim: Claim, family: ComparisonSet) -> list[Comparison]:
-    """Returns the comparison of each model that the claim rests on. For shapes, only its variant counts."""
+def evidence(claim: Claim, results: ComparisonSet) -> list[Comparison]:
+    """Returns the comparison that the claim is judged on in each model. A claim on shapes uses only its variant."""
     if claim.about == "result":
-        return [comparison for comparison in family.with_derived if claim.is_about(comparison)]
-    covered = [comparison for comparison in family.pretraining if _covers(claim, comparison.cohort)]
+        return [comparison for comparison in results.with_derived if claim.is_about(comparison)]
+    covered = [comparison for comparison in results.pretraining if _covers(claim, comparison.cohort)]
     return [each for each in covered if each.variant is each.cohort.find_variant(claim.activation)]
 
 
-def _tests(claim: Claim, family: ComparisonSet) -> dict[Comparison, Test]:
+def _tests(claim: Claim, results: ComparisonSet) -> dict[Comparison, Test]:
     """Returns each comparison's test after Holm's correction."""
     tests: dict[Comparison, Test] = {}
-    for question in grouped(family.with_derived, family.family_of).values():
-        estimates = [_estimate(claim, comparison) for comparison in question]
-        tests.update(zip(question, holm_corrected(estimates), strict=True))
+    for holm_family in grouped(results.with_derived, results.family_of).values():
+        estimates = [_estimate(claim, comparison) for comparison in holm_family]
+        tests.update(zip(holm_family, holm_corrected(estimates), strict=True))
     return tests
 
 
 def _estimate(claim: Claim, comparison: Comparison) -> Estimate:
-    """Returns the difference, counted from the claim's margin if the claim is about the comparison."""
+    """Returns the estimated difference, shifted by the claim's margin if the claim is about this comparison."""
     estimate = comparison.difference.estimate if comparison.difference else Estimate(0.0)
     if not claim.is_about(comparison):
         return estimate
@@ -322,7 +333,7 @@ def _estimate(claim: Claim, comparison: Comparison) -> Estimate:
 
 
 def _covers(claim: Claim, cohort: Cohort) -> bool:
-    """Whether the cohort has the claim's measure, task, size and model, as the report or a recipe names it."""
+    """Whether the cohort has the claim's metric, task, training-set size and model (by report or recipe name)."""
     if cohort.quantity != claim.quantity or claim.train_size not in (None, cohort.train_size):
         return False
     names = (run.info["recipe"]["name"] for run in cohort.runs)
@@ -344,7 +355,7 @@ def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
     return f"no finished run of the model '{claim.model}'"
 
 
-def _finding(claim: Claim, comparison: Comparison, family: ComparisonSet, test: Test) -> ClaimFinding:
+def _finding(claim: Claim, comparison: Comparison, results: ComparisonSet, test: Test) -> ClaimFinding:
     model = comparison.cohort.name
     if claim.about == "shapes":
         if comparison.variant.failed:
@@ -354,22 +365,22 @@ def _finding(claim: Claim, comparison: Comparison, family: ComparisonSet, test: 
         except BadInput as error:
             return ClaimFinding(model, "cannot be judged", why=str(error))
     if comparison.finding is None:
-        missing = comparison.cohort.why_not_found(family.baseline_of(comparison.cohort))
+        missing = comparison.cohort.why_not_found(results.baseline_of(comparison.cohort))
         why = "it is the baseline itself" if comparison.is_baseline else missing
         return ClaimFinding(model, "cannot be judged", why=why)
     return _on_difference(claim, model, comparison.finding, test)._replace(control=comparison.control)
 
 
 def on_shapes(model: str, effect: LayerEffect) -> ClaimFinding:
-    """The verdict on shapes that differ by layer. The test cannot show that they are equal, so it refutes nothing."""
+    """Judges the claim that shapes differ by layer. The test cannot show equality, so it never refutes the claim."""
     if effect.seeds < ENOUGH_PAIRS:
-        return ClaimFinding(model, "cannot be judged", why=f"it takes {ENOUGH_PAIRS} seeds, and has {effect.seeds}")
+        return ClaimFinding(model, "cannot be judged", why=f"it needs {ENOUGH_PAIRS} seeds, and has {effect.seeds}")
     verdict: Verdict = "supported" if effect.is_significant else "not supported"
     return ClaimFinding(model, verdict, p_value=effect.p_value, effect=effect)
 
 
 def _on_difference(claim: Claim, model: str, finding: Finding, test: Test) -> ClaimFinding:
-    """The verdict on a finding. `test` is against the claim's margin; without one, it is the finding's own."""
+    """Judges a claim on a difference. `test` is against the claim's margin, or against zero if it has none."""
     p, interval = test
     difference = finding.difference
     if not finding.has_verdict:

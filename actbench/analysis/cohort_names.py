@@ -1,4 +1,4 @@
-"""Names cohorts after their recipes, adding only what tells them apart: "bert-nano (batch.length=64, epochs 3)".
+"""Names cohorts after their recipes, plus any distinguishing settings: "bert-nano (batch.length=64, epochs 3)".
 
 If the settings that differ are too many or too long, a hash takes their place: "bert-nano #8c7f".
 """
@@ -11,7 +11,7 @@ from typing import NamedTuple
 from actbench.analysis.labels import MAX_VALUE_LENGTH
 from actbench.store.schema import Measure
 
-MAX_KEYS = 3  # of the recipe and the hardware in a name
+MAX_KEYS = 3  # the maximum number of recipe and hardware keys in a name
 HASH_DIGITS = 4
 
 
@@ -29,12 +29,12 @@ class Group(NamedTuple):
     model: str  # the names of its recipes
     subject: Subject
     settings: Mapping[str, object]  # by dotted key, in the sections recipe, hardware and finetune
-    pretraining_hash: str  # of the setup of its pre-training
-    setup_hash: str  # of its own setup
+    pretraining_hash: str  # hash of the pre-training setup
+    setup_hash: str  # hash of the cohort's own setup
 
 
 def cohort_names(groups: Sequence[Group]) -> list[str]:
-    """Returns a name for each group, which no other group of the same subject has."""
+    """Returns a name for each group, unique among the groups with the same subject."""
     names = [_name(group, groups) for group in groups]
     # The hash of pre-training comes first, so that a model has the same name on every task.
     names = _with_hashes(names, groups, [group.pretraining_hash for group in groups])
@@ -42,7 +42,7 @@ def cohort_names(groups: Sequence[Group]) -> list[str]:
 
 
 def model_names(groups: Sequence[Group]) -> list[str]:
-    """Returns the name of each group's pre-trained model, which is the same whatever was done with it."""
+    """Returns the name of each group's pre-trained model, which is the same for all of its downstream jobs."""
     pretraining = Subject(None, None, "pretrain")
     models = []
     for group in groups:
@@ -64,7 +64,7 @@ def _recipe_words(group: Group, same_model: Sequence[Group], same_subject: Seque
     if len(differing) > MAX_KEYS or any(_has_long_value(key, same_model) for key in differing):
         return []
     shown = [key for key in differing if group.settings.get(key) is not None]
-    if not shown:  # it differs only in what it lacks, and that a run is not outdated goes without saying
+    if not shown:  # the group differs only in unset keys; an unset `outdated` is not worth showing
         shown = [key for key in differing if key != "recipe.outdated"]
     return [f"{key.removeprefix('recipe.')}={_formatted(group.settings.get(key))}" for key in shown]
 
@@ -83,7 +83,7 @@ def _finetuning_words(group: Group, same_subject: Sequence[Group]) -> list[str]:
 
 
 def _with_hashes(names: Sequence[str], groups: Sequence[Group], hashes: Sequence[str]) -> list[str]:
-    """Appends the hashes that tell apart groups of one name and subject. Every group with such a hash gets it."""
+    """Appends a hash to names that collide within a subject. Any other group with that hash gets the suffix too."""
     hashes_of: dict[tuple[str, Subject], set[str]] = defaultdict(set)
     for name, group, digest in zip(names, groups, hashes, strict=True):
         hashes_of[name, group.subject].add(digest)
@@ -110,7 +110,7 @@ def _differing(groups: Sequence[Group], section: str) -> list[str]:
 
 
 def _has_long_value(key: str, groups: Sequence[Group]) -> bool:
-    """Whether any group's value is too long for a name. Text never is."""
+    """Whether any group's value for `key` is too long to show in a name. Strings are always shown."""
     values = [group.settings.get(key) for group in groups]
     return any(len(json.dumps(value)) > MAX_VALUE_LENGTH for value in values if not isinstance(value, str))
 

@@ -1,9 +1,9 @@
 """Groups runs for comparison: a cohort contains variants, and a variant has one run per seed.
 
-The runs of a cohort differ only in activation and seeds. Grouping depends on the recipes' content, not their
-names. The activation's treatment may differ too, and is part of a variant's label: its options, per-layer
-overrides, the optimiser settings of its coefficients, and which parameters are fine-tuned. The function in attention
-counts as an activation.
+The runs of a cohort differ only in activation and seeds. Grouping depends on the recipes' content, not their names. The
+activation's *treatment* may differ too, and is part of a variant's label: its options, per-layer overrides, the
+optimiser settings of its coefficients, and which parameters are fine-tuned. The attention function (softmax or a
+replacement) is treated like an activation.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -39,8 +39,8 @@ class Setup(TypedDict):
 
     kind: str
     recipe: Mapping[str, object]  # without the seed and the activation
-    data: str  # its hash
-    hardware: dict[str, str]  # what was actually used
+    data: str  # hash of the data
+    hardware: dict[str, str]  # the device and precision that were actually used
     task: str | None
     finetune: Settings
     metric: NotRequired[str | None]  # of a zero-shot task
@@ -53,10 +53,10 @@ class Variant:
 
     label: str
     runs: Mapping[SeedKey, Run]
-    repeats: tuple[Run, ...] = ()  # runs that a newer one replaces
+    repeats: tuple[Run, ...] = ()  # older runs, superseded by a newer run with the same seeds
     choices: Mapping[int, Choice] = field(default_factory=dict)  # the grid search of each pre-training seed
     has_namesake: bool = False  # another variant has its name but other code, so its label ends in a hash
-    failed: tuple[Run, ...] = ()  # diverged or crashed, with seeds that have no result
+    failed: tuple[Run, ...] = ()  # diverged or crashed runs whose seeds have no result
 
     @property
     def ids(self) -> tuple[str, ...]:
@@ -69,17 +69,17 @@ class Variant:
 
     @property
     def summaries(self) -> list[Summary]:
-        """The results of its runs, which must be finished."""
+        """The summaries of the variant's runs, which must be finished."""
         return [run.summary for run in self.runs.values()]
 
     @property
     def parameters(self) -> int:
-        """The size of its model."""
+        """The model's parameter count."""
         return self.first.info["model"]["parameters"]
 
     @property
     def tokens_per_second(self) -> float:
-        """Its speed in pre-training. That is the median over its runs, since other load may have slowed some."""
+        """The pre-training throughput: the median over runs, since other load may have slowed some of them."""
         return median(summary["tokens_per_second"] for summary in self.summaries)
 
 
@@ -93,14 +93,14 @@ class Cohort:
     measure: Measure
     variants: tuple[Variant, ...]
     unfinished: frozenset[str] = frozenset()  # labels of runs that have no result yet
-    model: str = ""  # its name without the settings of fine-tuning
-    model_hash: str = ""  # of the setup of its pre-training
-    quantity: Quantity = "loss"  # what is compared; runs that give several are in a cohort for each
-    text_label: str = ""  # its text for readers: without the path, unless another text would have that name too
+    model: str = ""  # the name without the fine-tuning settings
+    model_hash: str = ""  # hash of the pre-training setup
+    quantity: Quantity = "loss"  # the metric to compare; a run with several metrics is in one cohort per metric
+    text_label: str = ""  # the corpus's display name: without the path, unless that would be ambiguous
 
     @property
     def subject(self) -> str | None:
-        """Its task or text, as a claim names it."""
+        """The task or evaluation corpus, as a claim names it."""
         return self.task if self.text is None else text_name(self.text)
 
     @property
@@ -109,22 +109,22 @@ class Cohort:
 
     @property
     def parameters(self) -> int:
-        """The size of its pre-trained model with GELU, which is the same for all of its variants."""
+        """The parameter count that the pre-trained model would have with GELU. It is the same for all variants."""
         return size_with_gelu(self.variants[0].first)
 
     @property
     def title(self) -> list[str]:
-        """The name, and the task or text if there is one."""
+        """The name, followed by the task or evaluation corpus if there is one."""
         return [part for part in (self.name, self.task, self.text_label) if part]
 
     @property
     def from_checkpoint(self) -> bool:
-        """Whether its model is a pretrained checkpoint, of which there are no other pre-training seeds."""
+        """Whether the model is a published checkpoint, and so has only one pre-training seed."""
         return self.variants[0].first.recipe.corpus.source == "checkpoint"
 
     @property
     def train_size(self) -> int | Literal["all"] | None:
-        """How many examples its models were fine-tuned on; None if they were not fine-tuned."""
+        """The number of fine-tuning examples; None if the models were not fine-tuned."""
         settings = self.variants[0].first.info.get("finetune")
         if settings is None:
             return None
@@ -142,7 +142,10 @@ class Cohort:
         return candidates[0] if len(candidates) == 1 else None
 
     def why_not_found(self, name: str, *, may_be_mistyped: bool = False) -> str:
-        """Returns the reason why `find_variant` returns None. A study's names are checked when it is read."""
+        """Returns the reason why `find_variant` returns None.
+
+        `may_be_mistyped` adds a spelling hint. A study needs none, since its names are checked when it is read.
+        """
         known = [variant.label for variant in self.variants]
         if self._with_activation(self._as_spelt_here(name)):
             return f"several variants of {name}: choose one of {', '.join(known)}"
@@ -173,22 +176,22 @@ def grouped(items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list
 
 
 def size_with_gelu(run: Run) -> int:
-    """The parameters that the run's pre-trained model would have with GELU. Models are listed in this order."""
+    """Returns the parameter count that the run's pre-trained model would have with GELU. Tables sort by it."""
     model = run.pretraining.info["model"]
     return round(model["parameters"] / model["parameters_ratio_to_gelu"])
 
 
 def seed_key(run: Run) -> SeedKey:
-    """Returns the seeds, which the two runs of a pair share."""
+    """Returns the run's pre-training and fine-tuning seeds. The two runs of a pair have the same key."""
     return run.seed, run.info.get("finetune_seed", 0)
 
 
 def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
-    """Groups runs of any kinds into cohorts, ordered by model family, size and name, and then by task and text.
+    """Groups runs of any kind into cohorts, ordered by model family, size and name, and then by task and corpus.
 
-    `chosen` names what grids have searched. Of fine-tuning settings, such as lr, only the runs at the best point on the
-    selection set (see analysis/grids.py) and their transfer tests are kept. Dotted names are recipe keys, such as
-    optimizer.lr, in which the runs of a cohort may differ.
+    `chosen` lists the keys that were tuned by grid search. For a fine-tuning setting, such as lr, only the runs at the
+    best grid point on the selection set (see analysis/grids.py) and their transfer evaluations are kept. A dotted name
+    is a recipe key, such as optimizer.lr, in which the runs of a cohort may differ.
     """
     recipe_keys = [key for key in chosen if "." in key]
     settings = [key for key in chosen if "." not in key]
@@ -212,10 +215,10 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
         results.append(replace(cohort, model=model, model_hash=group.pretraining_hash))
     label_of_text = _text_labels({cohort.text for cohort in results if cohort.text is not None})
     results = [replace(cohort, text_label=label_of_text.get(cohort.text or "", "")) for cohort in results]
-    return sorted(results, key=_place_in_tables)
+    return sorted(results, key=_table_order)
 
 
-def _place_in_tables(cohort: Cohort) -> tuple[str, int, str, str, str]:
+def _table_order(cohort: Cohort) -> tuple[str, int, str, str, str]:
     family = cohort.variants[0].first.recipe.model.family
     return family, cohort.parameters, cohort.name, cohort.task or "", cohort.text or ""
 
@@ -237,7 +240,7 @@ def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
 
 
 def setup(run: Run, chosen: Sequence[str] = ()) -> Setup:
-    """Returns what the run shares with all of its cohort. They may differ in the keys that grids have `chosen`."""
+    """Returns the settings that all runs of this run's cohort share, without the grid-searched keys in `chosen`."""
     settings = finetune_settings(run)
     shared: Setup = {
         "kind": run.kind,
@@ -301,7 +304,7 @@ def _shared_hardware(run: Run) -> dict[str, str]:
 
 
 def finetune_settings(run: Run) -> Settings:
-    """Returns the fine-tuning settings of a run, or of the run it tests, with defaults for keys older records lack."""
+    """Returns the fine-tuning settings of a run, or of the run it evaluates. Keys that old runs lack get defaults."""
     if "finetune" not in run.info:
         return {}
     answers_questions = "task" in run.info and run.info["task"].get("kind") == "spans"
@@ -312,11 +315,11 @@ def finetune_settings(run: Run) -> Settings:
 
 
 def _group(runs: Sequence[Run], shared: Setup, recipe_keys: Sequence[str]) -> Group:
-    """Returns what the name of a cohort of these runs is made from."""
+    """Returns the facts from which the cohort of these runs is named."""
     first = runs[0]
     text = first.info["data"].get("text", "") if first.measure == "evaluate" else None
     sections = {"recipe": shared["recipe"], "hardware": shared["hardware"], "finetune": shared["finetune"]}
-    has_parent = first.pretraining.kind == "pretrain"  # it may have been removed
+    has_parent = first.pretraining.kind == "pretrain"  # the parent's folder may have been deleted
     return Group(
         model=" / ".join(sorted({run.info["recipe"]["name"] for run in runs})),
         subject=Subject(first.task, text, first.measure),
@@ -340,7 +343,7 @@ def _variants(runs: list[Run], chosen: Sequence[str], choices: Mapping[str, Choi
 
 
 def _variant(name: str, runs: Sequence[Run], choices: Mapping[str, Choice | None]) -> Variant:
-    """Returns the variant of these runs, which are given oldest first. Of each seed, the newest counts."""
+    """Builds a variant from runs that are given oldest first. For each seed, the newest run is used."""
     by_seed = grouped(runs, seed_key)
     newest: dict[SeedKey, Run] = {}
     repeats: list[Run] = []
@@ -367,14 +370,15 @@ def _code_hash(run: Run) -> str:
 
 
 def _finetuning_id(run: Run) -> str:
-    """Returns the id that grid selection applies to: the run's own or, for a transfer test, its parent's."""
+    """Returns the ID that grid selection applies to: the run's own or, for a transfer evaluation, its parent's."""
     return run.info["parent"] if run.measure == "transfer" else run.id
 
 
 def _choices(runs: Sequence[Run], chosen: Sequence[str]) -> dict[str, Choice | None]:
-    """Returns the choice for each fine-tuned run's parent, task and label; None where no run is finished.
+    """Returns the grid search result for each fine-tuned run, by run ID; None if no run of its grid is finished.
 
-    Runs with protocol=official are excluded: their selection set is also their test set.
+    There is one grid per setup, parent and label. Runs with protocol=official are excluded, because their selection set
+    is also their test set.
     """
     if not chosen:
         return {}
@@ -390,7 +394,7 @@ def _choices(runs: Sequence[Run], chosen: Sequence[str]) -> dict[str, Choice | N
 
 
 def _at_chosen_points(runs: Sequence[Run], choices: Mapping[str, Choice | None]) -> list[Run]:
-    """Returns the runs without the fine-tunings at a grid's other points, and without the tests of those."""
+    """Drops the fine-tuning runs at grid points that were not chosen, and their transfer evaluations."""
     not_chosen: set[str] = set()
     for choice in choices.values():
         if choice is not None:

@@ -1,6 +1,6 @@
 """Chooses what to compare among run folders: each variant with its baseline, and the pairs that a study lists.
 
-findings.py answers these questions. A `Comparison` ties each finding to its runs.
+findings.py runs the statistical tests. A `Comparison` links each finding to its runs.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
@@ -29,7 +29,7 @@ from actbench.store.index import flat
 from actbench.store.schema import Measure
 
 ONE_CHECKPOINT = Obstacle("not tested", "all of its runs start from one checkpoint, so it has no pre-training seeds")
-FAILED_CONTROL = Obstacle("no verdict", "the measure has not passed its control")
+FAILED_CONTROL = Obstacle("no verdict", "the metric does not distinguish the baseline from its control")
 
 
 class PlannedComparison(Section):
@@ -41,9 +41,10 @@ class PlannedComparison(Section):
 
 @dataclass(eq=False)
 class Comparison:
-    """A variant compared with `partner`: the baseline with its scale and attention, unless a study `stated` the pair.
+    """A variant compared with `partner`. `finding` is None if there is no partner.
 
-    Results are values of the cohort's quantity. `finding` is None without a partner.
+    The partner is the baseline with the variant's scale and attention, unless the study lists this pair explicitly
+    (`stated`). Results are values of the cohort's quantity.
     """
 
     cohort: Cohort
@@ -53,9 +54,9 @@ class Comparison:
     finding: Finding | None = None
     is_baseline: bool = False
     stated: bool = False
-    against: str | None = None  # the partner's label, unless that is the baseline as usual
-    control: ControlTest | None = None  # if the study gives its model a control
-    course: GainRetention | None = None  # if the study gives its model a first look
+    against: str | None = None  # the partner's label, unless the partner is the cohort's baseline
+    control: ControlTest | None = None  # set if the study has a control for this model
+    course: GainRetention | None = None  # set if the study also has short runs of this model
     is_first_look: bool = False
 
     @property
@@ -68,7 +69,10 @@ class Comparison:
 
     @property
     def scale(self) -> Literal["as written", "matched", "itself"]:
-        """Whether a side was brought to GELU's scale; "itself" if an activation is compared with its matched self."""
+        """Whether either side is scale-matched ("matched") or both are unscaled ("as written").
+
+        It is "itself" if a scale-matched activation is compared with its own unscaled form.
+        """
         if self.partner is None:
             return "as written"
         if not is_scaled(self.variant.first.recipe.model) and not is_scaled(self.partner.first.recipe.model):
@@ -81,20 +85,20 @@ class ComparisonSet:
     """All comparisons with `baseline`, plus the `stated` pairs."""
 
     baseline: Baseline
-    cohorts: Sequence[Cohort]  # those with a result, including pretrained checkpoints
+    cohorts: Sequence[Cohort]  # the cohorts with a result, including published checkpoints
     pretraining: tuple[Comparison, ...]
     finetuning: tuple[Comparison, ...]
     transfer: tuple[Comparison, ...]
-    evaluation: tuple[Comparison, ...]  # on texts
+    evaluation: tuple[Comparison, ...]  # losses on evaluation corpora
     zero_shot: tuple[Comparison, ...]
     stated: Sequence[tuple[PlannedComparison, Sequence[Comparison]]]  # with a comparison for each cohort that has both
     suites: Sequence[Suite]
-    means: tuple[Comparison, ...]  # of the scores on several tasks: to the baseline, and of the stated pairs
-    further: tuple[Comparison, ...]  # likewise of the mean over texts, and of all that is neither loss nor score
+    means: tuple[Comparison, ...]  # mean scores over tasks, against the baseline and for the stated pairs
+    further: tuple[Comparison, ...]  # the same for mean losses over corpora, and for all other metrics
     unfinished: Sequence[Run]
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
-    claim_of: Callable[[Comparison], Hashable]  # the claim about it that was stated before the runs, or None
+    claim_of: Callable[[Comparison], Hashable]  # returns a comparison's pre-registered claim, or None
     margin: float
 
     def baseline_of(self, cohort: Cohort) -> str:
@@ -103,7 +107,7 @@ class ComparisonSet:
 
     @property
     def all(self) -> tuple[Comparison, ...]:
-        """The comparisons with the baseline, followed by the stated pairs. Each is about single runs' results."""
+        """The comparisons with the baseline, followed by the stated pairs. Excludes `means` and `further`."""
         to_baseline = self.pretraining + self.finetuning + self.transfer + self.evaluation + self.zero_shot
         return to_baseline + tuple(comparison for _, comparisons in self.stated for comparison in comparisons)
 
@@ -112,11 +116,11 @@ class ComparisonSet:
         return self.all + self.means + self.further
 
     def family_of(self, comparison: Comparison) -> Hashable:
-        """Equal for the comparisons whose tests are corrected together.
+        """Returns a key that is equal for comparisons in the same family of Holm's correction.
 
-        A claim that was stated in advance is a family of its own. So is each quantity of each model, unscaled and at
-        matched scale. Nothing that is measured after pre-training joins the tests of the pre-training loss. A mean over
-        tasks is corrected apart from its tasks, whose tests it would only repeat.
+        A pre-registered claim is its own family. Otherwise there is one family per model and quantity, separately for
+        unscaled and scale-matched comparisons. Downstream results never share a family with the pre-training loss. A
+        mean over tasks is corrected separately from the individual tasks, because it would only repeat their tests.
         """
         cohort = comparison.cohort
         if claim := self.claim_of(comparison):
@@ -160,11 +164,11 @@ def compare_runs(
     controls: Mapping[str, str] | None = None,
     tuning_runs: Sequence[Run] = (),
 ) -> ComparisonSet:
-    """Compares the finished runs within their cohorts, the baseline first.
+    """Compares the finished runs within their cohorts. In each cohort, the baseline is listed first.
 
-    Give the failed runs too, since they rule out a verdict. `controls` has the control of some models, by their
-    recipes' names. `chosen` are the keys of grids (see `cohorts`), and `tuning_runs` have tried their points.
-    `claim_of` returns the claim about a comparison, if one was stated in advance; see `ComparisonSet.family_of`.
+    `runs` must include the failed runs, since they rule out a verdict. `controls` maps a model's recipe name to that of
+    its control. `chosen` lists the grid-searched keys (see `cohorts`), and `tuning_runs` are the runs of that search.
+    `claim_of` returns a comparison's pre-registered claim, if there is one; see `ComparisonSet.family_of`.
     """
     further = list(_further_cohorts(runs, chosen))
     runs = [run for run in runs if run.kind != ANALYSIS]
@@ -185,7 +189,7 @@ def compare_runs(
     of_tasks = suites(comparable + further)
     averaged = [suite for suite in of_tasks if len(suite.tasks) > 1 and suite.variants]
     derived = list(_all_pairs([*further, *averaged], baseline, stated))
-    family = ComparisonSet(
+    comparison_set = ComparisonSet(
         baseline,
         finished,
         pretraining=to_baseline("pretrain"),
@@ -204,49 +208,52 @@ def compare_runs(
         margin=margin,
     )
     for model, control in (controls or {}).items():
-        _test_control(family, model, control)
-    _answer(family, family.with_derived, tuned_by(tuning_runs))
-    return family
+        _test_control(comparison_set, model, control)
+    _set_findings(comparison_set, comparison_set.with_derived, tuned_by(tuning_runs))
+    return comparison_set
 
 
-def compare_with(family: ComparisonSet, variants: Sequence[Variant], partner: Variant) -> list[Comparison]:
-    """Compares further variants with one of their cohort, as a family of tests of their own."""
-    (cohort,) = (cohort for cohort in family.cohorts if partner in cohort.variants)
+def compare_with(comparison_set: ComparisonSet, variants: Sequence[Variant], partner: Variant) -> list[Comparison]:
+    """Compares `variants` with `partner`, a variant of the same cohort, as a separate family for Holm's correction."""
+    (cohort,) = (cohort for cohort in comparison_set.cohorts if partner in cohort.variants)
     others = [variant for variant in cohort.variants if variant in variants and variant is not partner]
     comparisons = [Comparison(cohort, variant, partner, _value(cohort, variant)) for variant in others]
-    _answer(replace(family, claim_of=lambda comparison: partner), comparisons)
+    _set_findings(replace(comparison_set, claim_of=lambda comparison: partner), comparisons)
     return comparisons
 
 
-def control_finding(family: ComparisonSet, suite: Suite, control: Suite) -> Finding | None:
-    """A control against the suite's baseline, tested alone. None without a baseline, or if the control lacks a task."""
-    baseline = suite.find_variant(family.baseline_of(suite))
+def control_finding(comparison_set: ComparisonSet, suite: Suite, control: Suite) -> Finding | None:
+    """Compares a control with the suite's baseline, without correction for multiple comparisons.
+
+    Returns None if the suite has no baseline, or if the control lacks one of the suite's tasks.
+    """
+    baseline = suite.find_variant(comparison_set.baseline_of(suite))
     if baseline is None or not set(suite.tasks) <= set(control.tasks):
         return None
     observations = []
     for side, label, name in ((control, control.rows[0].label, control.model), (suite, baseline.label, baseline.label)):
         cohort = side if len(suite.tasks) > 1 else side.parts[suite.tasks[0]]
-        for each in observations_of(cohort, failures_in(family.cohorts)):
+        for each in observations_of(cohort, failures_in(comparison_set.cohorts)):
             if each.variant == label and each.task in ("", *suite.tasks):
                 # A control is meant to differ from its model in how it was trained.
                 observations.append(replace(each, setup=None, variant=name, parameters=None, conditions={}))
     question = Question(control.model, baseline.label, obstacle=ONE_CHECKPOINT if control.from_checkpoint else None)
-    (finding,) = compare(observations, [question], Policy(margin=family.margin))
+    (finding,) = compare(observations, [question], Policy(margin=comparison_set.margin))
     return finding
 
 
-def _answer(family: ComparisonSet, comparisons: Sequence[Comparison], tuned: Tuned = ()) -> None:
-    """Gives each comparison that has a partner its finding."""
+def _set_findings(comparison_set: ComparisonSet, comparisons: Sequence[Comparison], tuned: Tuned = ()) -> None:
+    """Tests each comparison that has a partner, and sets its `finding`."""
     questions = {}
     for each in comparisons:
         if each.partner is not None:
             labels = each.variant.label, each.partner.label
-            questions[each] = Question(*labels, each.cohort, family.family_of(each), _obstacle(each))
-    failures = failures_in(family.cohorts)
+            questions[each] = Question(*labels, each.cohort, comparison_set.family_of(each), _obstacle(each))
+    failures = failures_in(comparison_set.cohorts)
     observations: list[Observation] = []
     for cohort in dict.fromkeys(each.cohort for each in questions):
         observations += observations_of(cohort, failures, tuned)
-    findings = compare(observations, list(questions.values()), Policy(margin=family.margin))
+    findings = compare(observations, list(questions.values()), Policy(margin=comparison_set.margin))
     for comparison, finding in zip(questions, findings, strict=True):
         comparison.finding = finding
 
@@ -276,16 +283,19 @@ def _all_pairs(
         yield from filter(None, (_stated(cohort, pair, name) for pair in stated))
 
 
-def _test_control(family: ComparisonSet, model: str, control: str) -> None:
-    """Gives each of the model's comparisons the test of its measure. A control that lacks the measure has no pairs."""
+def _test_control(comparison_set: ComparisonSet, model: str, control: str) -> None:
+    """Sets `control` on each of the model's comparisons: whether its metric distinguishes control and baseline.
+
+    If the control was not measured on that metric, the test has no pairs.
+    """
 
     def measurement(cohort: Cohort) -> object:
-        return cohort.quantity, cohort.task, {**setup(cohort.runs[0], family.chosen), "recipe": None}
+        return cohort.quantity, cohort.task, {**setup(cohort.runs[0], comparison_set.chosen), "recipe": None}
 
-    by_cohort = grouped(family.with_derived, lambda comparison: comparison.cohort)
+    by_cohort = grouped(comparison_set.with_derived, lambda comparison: comparison.cohort)
     by_model = grouped(by_cohort, lambda cohort: cohort.runs[0].recipe.name)
     for cohort in by_model.get(model, ()):
-        name, difference = family.baseline_of(cohort), t_test([])
+        name, difference = comparison_set.baseline_of(cohort), t_test([])
         baseline = cohort.find_variant(name)
         candidates = [other for other in by_model.get(control, ()) if measurement(other) == measurement(cohort)]
         shorter = _most_alike(cohort, candidates).find_variant(name) if candidates else None
@@ -297,7 +307,10 @@ def _test_control(family: ComparisonSet, model: str, control: str) -> None:
 
 
 def _most_alike(cohort: Cohort, candidates: Sequence[Cohort]) -> Cohort:
-    """The one whose recipe differs in the fewest keys. With an axis of widths, each width has a control of its own."""
+    """Returns the candidate whose recipe differs from the cohort's in the fewest keys.
+
+    In a study that sweeps the width, this gives each width its own control.
+    """
     own = dict(flat(setup(cohort.runs[0])["recipe"]))
 
     def n_differing(other: Cohort) -> int:
@@ -309,7 +322,7 @@ def _most_alike(cohort: Cohort, candidates: Sequence[Cohort]) -> Cohort:
 def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[list[Cohort], list[Cohort]]:
     """Returns two lists: the cohorts reduced to runs with a result, and the training cohorts without any result.
 
-    Names and labels take unfinished trainings into account, so that no variant takes the label of one that failed.
+    Names and labels take unfinished runs into account, so that no variant takes the label of a variant that failed.
     """
     finished, without_results = [], []
     leaking = discredited(runs)
@@ -335,7 +348,7 @@ def _with_results(variant: Variant, leaking: set[str]) -> Variant:
 
 
 def results(variant: Variant, quantity: Quantity | None = None) -> dict[SeedKey, float]:
-    """Returns the result of each of a variant's runs, or another of their quantities, by its seeds."""
+    """Returns each run's value of `quantity`, keyed by its seeds. The default quantity is the loss or the score."""
     return {seeds: values_of(run)[quantity or main_quantity(run.task)] for seeds, run in variant.runs.items()}
 
 
@@ -349,13 +362,13 @@ def result_of(run: Run) -> float:
     return values_of(run)[main_quantity(run.task)]
 
 
-def compare_finetuning_seeds(family: ComparisonSet) -> list[Comparison]:
-    """Returns comparisons over fine-tuning seeds, for models that were all tuned from one pre-training seed.
+def compare_finetuning_seeds(comparison_set: ComparisonSet) -> list[Comparison]:
+    """Returns comparisons over fine-tuning seeds, for models that were all fine-tuned from one pre-training seed.
 
-    As in RAFT (Fang et al. 2023). They hold only for these weights and do not generalise to other pre-training seeds,
-    so they are excluded from significance tests.
+    This is the protocol of RAFT (Fang et al. 2023). Such a comparison holds only for these weights and does not
+    generalise to other pre-training seeds, so it gets no significance test.
     """
-    tuned = [comparison for comparison in family.all if "finetune" in comparison.variant.first.info]
+    tuned = [comparison for comparison in comparison_set.all if "finetune" in comparison.variant.first.info]
     comparisons: list[Comparison] = []
     for group in grouped(tuned, lambda comparison: comparison.cohort.name).values():
         variants = [variant for comparison in group for variant in comparison.cohort.variants]
@@ -367,7 +380,7 @@ def compare_finetuning_seeds(family: ComparisonSet) -> list[Comparison]:
 
 
 def _by_finetuning_seed(comparison: Comparison) -> Comparison:
-    """The comparison with a pair for each fine-tuning seed. That is an estimate for one model, and no test."""
+    """Repeats the comparison with one pair per fine-tuning seed. It describes one model, so it has no p-value."""
     treatment = results(comparison.variant, comparison.cohort.quantity)
     finding = comparison.finding
     if finding and comparison.partner:

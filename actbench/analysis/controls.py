@@ -1,6 +1,7 @@
-"""The test of a measure: can it tell the baseline from its control, the same model with less training?
+"""A sanity check of a metric: does it distinguish the baseline from a control, the same model trained less?
 
-Two activations differ by far less than those two do. So a measure that fails gives no verdict on activations.
+Two activations differ by far less than a model and its control do. So a metric that fails this check gives no verdict
+on activations.
 """
 
 from typing import NamedTuple
@@ -11,7 +12,7 @@ from actbench.analysis.verdicts import Policy
 
 
 class ControlTest(NamedTuple):
-    """The control `model` minus the baseline, paired by seed and tested alone."""
+    """The control `model` minus the baseline, paired by seed, without correction for multiple comparisons."""
 
     model: str
     quantity: Quantity
@@ -19,6 +20,6 @@ class ControlTest(NamedTuple):
 
     @property
     def is_passed(self) -> bool:
-        """Whether the control is significantly worse or, where no direction is better, different."""
+        """Whether the control is significantly worse or, if the metric has no better direction, just different."""
         verdict = self.difference.verdict(Policy(better=BETTER.get(self.quantity)))
         return verdict in ("worse", "lower", "higher")

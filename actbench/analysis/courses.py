@@ -1,4 +1,4 @@
-"""How much of an early lead is left after longer training on the same seeds."""
+"""Measures what fraction of an early gain remains after longer training with the same seeds."""
 
 import math
 from collections.abc import Mapping
@@ -11,9 +11,10 @@ from actbench.analysis.verdicts import Policy, decide
 
 
 class GainRetention(NamedTuple):
-    """A difference of losses at the first look and after the long runs, on the seeds that both have.
+    """A difference in loss after the short runs and after the long runs, on the seeds that both have.
 
-    `share` is the late difference over the early one. It and its interval are None without a sure early lead.
+    `share` is the late difference divided by the early one, and `interval` is its confidence interval. Both are None
+    unless the early gain is statistically significant.
     """
 
     early_steps: int
@@ -27,14 +28,14 @@ class GainRetention(NamedTuple):
 def gain_retention(
     early: Mapping[int, float], late: Mapping[int, float], early_steps: int, late_steps: int
 ) -> GainRetention | None:
-    """Takes the paired differences by seed. Returns None if the two lengths have no seed in common."""
+    """Compares the paired differences `early` and `late`, both by seed. Returns None if they share no seed."""
     seeds = sorted(early.keys() & late.keys())
     if not seeds:
         return None
     before, after = [early[seed] for seed in seeds], [late[seed] for seed in seeds]
-    course = GainRetention(early_steps, late_steps, t_test(before), t_test(after))
-    if decide(course.early.interval_95, len(seeds), Policy()) != "better":
-        return course
+    retention = GainRetention(early_steps, late_steps, t_test(before), t_test(after))
+    if decide(retention.early.interval_95, len(seeds), Policy()) != "better":
+        return retention
     critical_t = half_width(1.0, len(seeds)) * math.sqrt(len(seeds))
-    interval = ratio_interval([-each for each in after], [-each for each in before], critical_t)  # a lead is below 0
-    return course._replace(share=fmean(after) / fmean(before), interval=interval)
+    interval = ratio_interval([-each for each in after], [-each for each in before], critical_t)  # a gain is negative
+    return retention._replace(share=fmean(after) / fmean(before), interval=interval)

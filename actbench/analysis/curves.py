@@ -1,6 +1,6 @@
 """Rebuilds a run's activation functions before, during and after training, with histograms of their inputs.
 
-A slot is a place in the model that holds an activation: one feed-forward block, or BERT's pooler.
+A slot is an activation site in the model: one feed-forward block, or BERT's pooler.
 """
 
 from collections.abc import Mapping
@@ -38,7 +38,7 @@ EDGES: Array = np.linspace(-4, 4, 65)  # bin edges of the input histograms
 
 @dataclass(frozen=True)
 class SlotCurve:
-    """One slot's function at the points X, before and after training. Raises BadInput for infinities."""
+    """One slot's function at the points X, before and after training. Raises BadInput for inf or NaN."""
 
     slot: str
     activation: str
@@ -52,7 +52,9 @@ class SlotCurve:
     def __post_init__(self) -> None:
         if not (np.isfinite(self.initial).all() and np.isfinite(self.final).all()):
             hint = "its coefficients may be too large"
-            raise BadInput(Problem(f"the function of slot {self.slot} is infinite or undefined somewhere", hint=hint))
+            raise BadInput(
+                Problem(f"the activation function of {self.slot} is infinite or undefined somewhere", hint=hint)
+            )
 
 
 def slot_curves(run: Run) -> list[SlotCurve]:
@@ -65,11 +67,11 @@ def slot_curves(run: Run) -> list[SlotCurve]:
 
 
 def curves_over_training(run: Run, max_steps: int) -> dict[int, list[SlotCurve]]:
-    """Returns the curves of all slots at step 0 and after every validation or epoch; `final` is that step's.
+    """Returns the curves of all slots at step 0 and after every validation or epoch, keyed by step.
 
-    Returns at most `max_steps` evenly spaced steps, including the first and the last. Raises BadInput as
-    `slot_curves` does, when the run logged no coefficients or only their summary statistics, and when training has
-    changed a buffer.
+    Each curve's `final` holds the function at that step. At most `max_steps` evenly spaced steps are returned,
+    including the first and the last. Raises BadInput in the same cases as `slot_curves`, and also if the run logged no
+    coefficients or only their summary statistics, or if training changed a buffer.
     """
     slots, samples = recorded_slots(run), input_samples(run)
     logged = {0: {}, **logged_coefficients(run)}
@@ -92,15 +94,15 @@ def recorded_slots(run: Run) -> list[Slot]:
     if not run.file("activations.json").exists():
         hint = f"it is {run.status}; activations are written at the end of training"
         if not run.is_training:
-            hint = f"it trained nothing: name its parent, {run.info.get('parent')}"
+            hint = f"it is not a training run: name its parent, {run.info.get('parent')}"
         raise BadInput(Problem(f"run {run.id} recorded no activations", hint=hint))
     return run.read("activations.json", Activations)["slots"]
 
 
 def input_samples(run: Run) -> dict[str, NDArray[np.float32]]:
-    """Returns the inputs of each slot on one batch, (R, F); nothing when the run has none. Raises BadInput."""
+    """Returns each slot's inputs on one batch, (R, F); empty if the run saved none. Raises BadInput if damaged."""
     name = "activation_inputs.safetensors"
-    if not (run.folder / name).exists():  # a large file, which figures can do without
+    if not (run.folder / name).exists():  # this file is large, so it is optional
         return {}
     path = run.file(name)
     try:
@@ -119,7 +121,7 @@ def logged_coefficients(run: Run) -> dict[int, dict[str, Coefficients]]:
     if run.info["model"]["activation_parameters"] == 0:
         hint = "its activations have none"
     elif "activation" not in trained_kinds(mode):
-        hint = f"tune={mode} leaves them as they were"
+        hint = f"tune={mode} keeps them frozen"
     raise BadInput(Problem(f"run {run.id} logged no coefficients", hint=hint))
 
 
@@ -156,14 +158,17 @@ def _range_over_channels(module: Activation, points: torch.Tensor) -> tuple[Arra
 
 
 def rebuild(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:
-    """Returns the slot's activation with these coefficients, and with the buffers that training has left."""
+    """Returns the slot's activation with these coefficients, and with its buffers as they were after training."""
     module = _with_coefficients(run, slot, coefficients)
     _load_buffers(module, run, slot, of=run)
     return module
 
 
 def _before_training(run: Run, slot: Slot) -> Activation:
-    """A fine-tuning or a further training starts with its parent's buffers, unless it swaps the activation."""
+    """Returns the slot's activation as it was before this run's training.
+
+    Fine-tuning and continued pre-training start with the parent's buffers, unless they swap the activation.
+    """
     module = _with_coefficients(run, slot, slot["initial"])
     if run.parent_id and _has_own_buffers(module, run, slot):
         parent = Run(run.folder.parent / run.parent_id)
@@ -177,12 +182,15 @@ def _has_activation(run: Run, slot: Slot) -> bool:
 
 
 def _has_own_buffers(module: Activation, run: Run, slot: Slot) -> bool:
-    """Whether it is a user's activation with buffers. Those of the built-in ones are constants."""
+    """Whether the module is a user's activation with buffers. The buffers of built-in activations are constant."""
     return bool(list(module.buffers())) and not is_built_in(find_copy(slot["activation"]["name"], run.file))
 
 
 def _load_buffers(module: Activation, run: Run, slot: Slot, of: Run) -> None:
-    """Takes the buffers from the weights `of` a run. Raises BadInput if they change, and the weights are not here."""
+    """Loads the module's buffers from the weights of the run `of`.
+
+    Raises BadInput if those weights are missing and the activation changes its buffers in training.
+    """
     if not _has_own_buffers(module, run, slot):
         return
     if (of.folder / WEIGHTS).exists():
@@ -194,7 +202,7 @@ def _load_buffers(module: Activation, run: Run, slot: Slot, of: Run) -> None:
                     if f".{key}".endswith(f".{prefix}.{name}"):  # a fine-tuned model has another prefix before it
                         buffer.detach().copy_(weights.get_tensor(key))
     elif changes_buffers(deepcopy(module).train(), slot.get("width", SMALL_WIDTH)):
-        message = f"its activation changes its buffers in training, and the weights of {of.id} are not here"
+        message = f"its activation changes its buffers in training, and the weights of {of.id} are missing"
         raise BadInput(Problem(message, run.id, hint="fine-tune with --keep-weights, or export without --no-weights"))
 
 

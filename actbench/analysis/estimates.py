@@ -1,4 +1,4 @@
-"""Pairs, t-tests and Holm's correction: from the values of runs to the intervals that verdicts.py decides on."""
+"""Paired differences, t-tests and Holm's correction. verdicts.py turns the confidence intervals into verdicts."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -21,17 +21,17 @@ class Estimate:
 
     mean: float
     error: float | None = None
-    degrees: float = 0.0  # of freedom
+    degrees: float = 0.0  # degrees of freedom
 
     @property
     def p_value(self) -> float | None:
-        """The two-sided p of the t-test against zero."""
+        """The two-sided p-value of the t-test against zero."""
         if self.error is None:
             return None
         return 2 * float(special.stdtr(self.degrees, -abs(self.mean) / self.error))
 
     def interval(self, tests: int = 1) -> Interval | None:
-        """The t-interval at a level of 5 % / `tests`."""
+        """Returns the t-interval at a significance level of 5% / `tests`. The default is the 95% CI."""
         if self.error is None:
             return None
         half = -float(special.stdtrit(self.degrees, TAIL / tests)) * self.error
@@ -44,7 +44,7 @@ def pair_up(treatment: Mapping[Seed, float], baseline: Mapping[Seed, float]) -> 
 
 
 def paired(differences: Sequence[float]) -> Estimate:
-    """The mean of the pairs' differences."""
+    """Returns the mean of the paired differences, with its standard error."""
     n = len(differences)
     if math.isclose(min(differences), max(differences)):  # equal up to rounding: a t-test would claim certainty
         return Estimate(fmean(differences))
@@ -52,12 +52,12 @@ def paired(differences: Sequence[float]) -> Estimate:
 
 
 def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
-    """Treatment minus baseline, for independent runs whose variances may differ (Welch 1947).
+    """Estimates treatment minus baseline from independent runs whose variances may differ (Welch 1947).
 
-    A few runs may agree by chance, and against many runs Welch's test believes them: two against ten give 10 % of
-    false verdicts. So with up to five runs on a side, the error is at least that of the pooled variance, and the
-    degrees of freedom are at most three times that side's, a factor found by simulation. Sides of equal size are
-    within both bounds anyway.
+    A few runs may be close together by chance, and Welch's test then underestimates their variance: two runs against
+    ten give 10% false positives. So if a side has five runs or fewer, the standard error is at least the pooled one,
+    and the degrees of freedom are at most three times that side's. The factor of three was found by simulation. Neither
+    limit has an effect if both sides have the same number of runs.
     """
     mean = fmean(treatment) - fmean(baseline)
     n, m = len(treatment), len(baseline)
@@ -79,7 +79,7 @@ def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
 def holm(p_values: Sequence[float | None]) -> list[float | None]:
     """Adjusts the p-values of tests that are reported together by Holm's method (1979); None marks a missing test.
 
-    Rejecting at an adjusted p of 5 % or less keeps the family-wise error rate at or below 5 %.
+    Rejecting at an adjusted p of 5% or less keeps the family-wise error rate at or below 5%.
     """
     tested = sorted((p, index) for index, p in enumerate(p_values) if p is not None)
     adjusted: list[float | None] = [None] * len(p_values)
@@ -90,12 +90,13 @@ def holm(p_values: Sequence[float | None]) -> list[float | None]:
 
 
 def holm_corrected(family: Sequence[Estimate]) -> list[tuple[float | None, Interval | None]]:
-    """Each estimate's adjusted p, and the interval that agrees with it.
+    """Returns each estimate's Holm-adjusted p-value, and the confidence interval that is consistent with it.
 
-    The method tests the smallest of m p-values at 5 % / m, the next at 5 % / (m - 1), and so on, until one is too
-    large. Each interval has the level at which its difference was tested; after that one, all share its level. So an
-    interval excludes zero exactly if the adjusted p is at most 5 %. These are not simultaneous intervals: where many
-    differences are real, all of them together cover the truth less often than 95 % of the time.
+    Holm's method tests the smallest of m p-values at 5% / m, the next at 5% / (m - 1), and so on, until a test fails to
+    reject. Each interval uses the significance level at which its difference was tested. The differences after the
+    first non-rejection all use the level of that test. So an interval excludes zero if and only if the adjusted p-value
+    is at most 5%. These are not simultaneous intervals: if many differences are real, their joint coverage is below
+    95%.
     """
     p_values = [estimate.p_value for estimate in family]
     adjusted = holm(p_values)
@@ -108,7 +109,7 @@ def holm_corrected(family: Sequence[Estimate]) -> list[tuple[float | None, Inter
 
 
 def weighted_sum(terms: Sequence[tuple[float, Estimate]]) -> Estimate:
-    """The sum of independent estimates, with the degrees of freedom of Satterthwaite (1946)."""
+    """Returns the weighted sum of independent estimates, with the degrees of freedom of Satterthwaite (1946)."""
     mean = sum(weight * estimate.mean for weight, estimate in terms)
     variances = [((weight * estimate.error) ** 2, estimate.degrees) for weight, estimate in terms if estimate.error]
     if len(variances) < len(terms):

@@ -1,8 +1,9 @@
-"""What a difference of losses is worth in training tokens.
+"""Converts a difference in loss into its equivalent in training tokens.
 
-The baseline is trained a second time, on a smaller budget with a whole schedule of its own. Its two losses give the
-exchange rate between nats and tokens: near these budgets, the loss is taken to fall linearly in the log of the tokens.
-tests/analysis/test_exchange.py simulates how often "it pays" is wrong.
+The baseline is trained a second time, on a smaller budget with its own complete learning-rate schedule. Its two losses
+give the conversion from nats to tokens, on the assumption that near these budgets the loss falls linearly in the log of
+the token count. tests/analysis/test_exchange.py simulates how often the conclusion that an activation pays off is
+wrong.
 """
 
 import math
@@ -24,22 +25,26 @@ ShorterRuns = Mapping[str, Run]  # the baseline's finished runs on the smaller b
 
 @dataclass(frozen=True)
 class Worth:
-    """The tokens that the baseline needs to equal an activation, over those that both were trained on.
+    """A gain's equivalent in training tokens.
 
-    At equal time, the activation wins if the time of its step, over the baseline's, is below this ratio.
-    `at_least` and `at_most` bound it with the confidence of the difference's own interval. No figure is farther from 1
-    than the two budgets are from each other: a bound is then weakened to that limit, or is None, as `ratio` is. All
-    three are None if the baseline's shorter runs are not significantly worse, or had another text or hardware.
+    `ratio` is the number of tokens that the baseline needs to match the activation's loss, divided by the number that
+    both were trained on. At equal training time, the activation wins if its time per step, relative to the baseline's,
+    is below this ratio. `at_least` and `at_most` bound the ratio at the same confidence level as the difference's
+    interval.
+
+    No value is extrapolated by a larger factor than the ratio of the two budgets. Beyond that limit, `ratio` is None,
+    and a bound is either weakened to the limit or None. All three are None if the baseline's shorter runs are not
+    significantly worse than its full runs, or used another corpus or other hardware.
     """
 
     ratio: float | None = None
     at_least: float | None = None
     at_most: float | None = None
-    runs: tuple[str, ...] = ()  # the shorter ones
+    runs: tuple[str, ...] = ()  # the IDs of the baseline's shorter runs
 
     @property
     def verdict(self) -> Literal["more", "fewer", "not shown"]:
-        """Whether the activation is shown to be worth more tokens than it was trained on, or fewer."""
+        """Whether the baseline needs significantly more tokens to match the activation, or significantly fewer."""
         if self.at_least is not None and self.at_least > 1:
             return "more"
         if self.at_most is not None and self.at_most < 1:
@@ -48,9 +53,10 @@ class Worth:
 
 
 def worth_of(variant: Variant, baseline: Variant, difference: Difference | None, shorter: ShorterRuns) -> Worth | None:
-    """What the variant's `difference` to the baseline is worth.
+    """Converts the variant's `difference` from the baseline into training tokens.
 
-    None without enough pairs, without a shorter run for each of them, and for a difference that gets no verdict.
+    Returns None if there are too few pairs, if a pair has no shorter baseline run, or if the difference gets no
+    verdict.
     """
     seeds = sorted(variant.runs.keys() & baseline.runs.keys())
     full_runs = [baseline.runs[seed] for seed in seeds]
@@ -60,7 +66,7 @@ def worth_of(variant: Variant, baseline: Variant, difference: Difference | None,
         return None
     shorter_runs = [shorter[run.id] for run in full_runs]
     ids = tuple(run.id for run in shorter_runs)
-    # But for its budget, a shorter run must be a pair with the full one. `auto` can choose a precision by the length.
+    # The shorter and the full run may differ only in budget. Precision `auto` can depend on the run's length.
     if any(unshared_keys(run, shorter[run.id], chosen=BUDGET) for run in full_runs):
         return Worth(runs=ids)
     losses = np.array([result_of(run) for run in full_runs])
@@ -73,9 +79,10 @@ def worth_of(variant: Variant, baseline: Variant, difference: Difference | None,
 def in_tokens(
     gains: Sequence[float], costs: Sequence[float], budget_ratio: float, tested: Difference, runs: tuple[str, ...] = ()
 ) -> Worth:
-    """Turns each seed's gain over the baseline into tokens. `costs` are what the smaller budget costs the baseline.
+    """Converts the per-seed `gains` over the baseline into a ratio of training tokens.
 
-    `tested` is the test of the gains. The bounds get its level, so they exclude 1 exactly if its interval excludes 0.
+    `costs` are the increases in the baseline's loss on the smaller budget, per seed. `tested` is the t-test of the
+    gains. The bounds use its confidence level, so they exclude 1 if and only if its interval excludes 0.
     """
     if tested.interval is None or tested.sd is None:
         return Worth(runs=runs)

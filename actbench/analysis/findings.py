@@ -1,4 +1,4 @@
-"""`compare`: from observations to findings. Every verdict of every command is made here."""
+"""`compare` turns observations into findings. Every command's verdicts come from here."""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
@@ -14,9 +14,10 @@ from actbench.analysis.verdicts import ENOUGH_PAIRS, SIGNIFICANT, Policy, Verdic
 
 
 class Question(NamedTuple):
-    """Does `variant` differ from `against` in this setup? Questions of one `family` are corrected together.
+    """A comparison to test: does `variant` differ from `against` in this setup?
 
-    `obstacle` is a reason to give no verdict that the observations do not show.
+    Questions with the same `family` are corrected together by Holm's method. `obstacle` is a reason to withhold the
+    verdict that cannot be seen in the observations.
     """
 
     variant: str
@@ -28,10 +29,10 @@ class Question(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Finding:
-    """The answer to a question: the difference with its corrected interval and p, and the verdict.
+    """The answer to a question: the difference, with its corrected confidence interval and p-value, and the verdict.
 
-    `reason` says why there is no verdict, or no interval. `by_seed` has each pair's difference, and is
-    empty after Welch's test.
+    `reason` says why there is no verdict, or no interval. `by_seed` has each pair's difference, and is empty if Welch's
+    test was used.
     """
 
     question: Question
@@ -40,21 +41,21 @@ class Finding:
     verdict: Verdict
     reason: str
     by_seed: Mapping[Any, float]
-    n_seeds: tuple[int, int]  # that the test has used, of the variant and of its baseline
+    n_seeds: tuple[int, int]  # the numbers of seeds that the test used: (variant, baseline)
 
     @property
     def has_verdict(self) -> bool:
-        """Whether the runs could be tested, whatever came of it."""
+        """Whether the runs could be tested, whatever the outcome."""
         return self.verdict in (*SIGNIFICANT, "level", "not shown")
 
     @property
     def is_below_margin(self) -> bool:
-        """Whether it is better or worse, but by less than the margin."""
+        """Whether the difference is statistically significant, but smaller than the margin."""
         return self.verdict in SIGNIFICANT and self.difference.is_within_margin
 
 
 class _Test(NamedTuple):
-    """A question's difference before the correction for its family."""
+    """A question's test result before Holm's correction."""
 
     question: Question
     metric: Metric
@@ -66,7 +67,7 @@ class _Test(NamedTuple):
 
 
 def compare(observations: Iterable[Observation], questions: Sequence[Question], policy: Policy) -> list[Finding]:
-    """Returns a finding for each question. Both of its variants need an observation, if only of a failed run."""
+    """Returns a finding for each question. Both variants need at least one observation, which may be a failed run."""
     sides: dict[tuple[Hashable, str], list[Observation]] = defaultdict(list)
     for observation in observations:
         sides[observation.setup, observation.variant].append(observation)
@@ -87,7 +88,7 @@ def compare(observations: Iterable[Observation], questions: Sequence[Question], 
 
 
 def _test(question: Question, treatment: list[Observation], baseline: list[Observation], policy: Policy) -> _Test:
-    """The paired t-test over the seeds that both sides have, or Welch's test if the policy allows that."""
+    """Runs a paired t-test on the shared seeds, or Welch's test if too few are shared and the policy allows it."""
     metric = baseline[0].metric
     obstacle = survivors(treatment, baseline) or question.obstacle
     treatment, baseline = ([each for each in side if each.status == "finished"] for side in (treatment, baseline))
@@ -112,7 +113,7 @@ def _test(question: Question, treatment: list[Observation], baseline: list[Obser
 
 
 def _results(observations: Sequence[Observation]) -> Results:
-    """A run that was repeated with all its seeds counts with the mean of its values."""
+    """Groups the values by task and seeds. Repeated runs with identical seeds are averaged."""
     values: dict[str, dict[tuple[Any, int], list[float]]] = defaultdict(lambda: defaultdict(list))
     for each in observations:
         values[each.task][each.seed, each.repeat].append(each.value)
@@ -123,7 +124,10 @@ def _results(observations: Sequence[Observation]) -> Results:
 
 
 def _is_worth_pairing(pairs: int, n: int, m: int) -> bool:
-    """Pairing gives up the runs that have no partner. Counts decide, since a choice by the values would bias p."""
+    """Whether to use a paired test, which discards the runs that have no pair.
+
+    The choice depends only on the numbers of runs, since choosing by their values would bias the p-value.
+    """
     if pairs >= ENOUGH_PAIRS:
         return 2 * pairs > min(n, m)
     return pairs >= 2 and 2 * pairs > (n + m) / 2
@@ -139,8 +143,8 @@ def _finding(test: _Test, difference: Difference, policy: Policy) -> Finding:
         verdict, reason = test.obstacle
         difference = replace(difference, withheld=verdict, caution=reason)
     elif verdict == "too few seeds":
-        unit = "on each side" if policy.allows_unpaired else "in pairs"
-        reason = f"too few seeds ({n_seeds} {unit}, and it takes {policy.fewest_seeds})"
+        unit = "on each side" if policy.allows_unpaired else "paired"
+        reason = f"too few seeds ({n_seeds} {unit}, {policy.fewest_seeds} needed)"
     elif difference.interval is None:
         reason = "the results do not vary between seeds, so there is no confidence interval"
     return Finding(

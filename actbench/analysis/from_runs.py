@@ -1,4 +1,4 @@
-"""Turns actbench's own runs into observations. The runs of a cohort have one recipe, so most is equal by design."""
+"""Turns actbench's own runs into observations. A cohort's runs share a recipe, so few conditions need checking."""
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -12,8 +12,8 @@ from actbench.config.corpus import TOLERATED_SHARE
 from actbench.legacy.compat import corrected_faults
 from actbench.store import Run
 
-Failures = Mapping[str, Collection[Run]]  # by the id of a finished training: the failed ones of its variant
-Tuned = Collection[tuple[str, str]]  # the recipes and activations whose learning rate a grid has chosen
+Failures = Mapping[str, Collection[Run]]  # maps a finished run's ID to the failed runs of its variant
+Tuned = Collection[tuple[str, str]]  # the (recipe, activation) pairs whose learning rate was tuned
 
 
 def failures_in(cohorts: Iterable[Cohort]) -> Failures:
@@ -22,7 +22,7 @@ def failures_in(cohorts: Iterable[Cohort]) -> Failures:
 
 
 def tuned_by(tuning_runs: Iterable[Run]) -> Tuned:
-    """The recipes and activations for which these runs have tried more than one learning rate."""
+    """Returns the (recipe, activation) pairs for which these runs tried more than one learning rate."""
     rates: dict[tuple[str, str], set[float]] = {}
     for run in tuning_runs:
         rates.setdefault(_tuning_key(run), set()).add(run.recipe.optimizer.lr)
@@ -30,7 +30,7 @@ def tuned_by(tuning_runs: Iterable[Run]) -> Tuned:
 
 
 def observations_of(cohort: Cohort, failures: Failures, tuned: Tuned = ()) -> Iterator[Observation]:
-    """An observation for each run of the cohort, and for each seed that a failed training has cost a variant."""
+    """Yields an observation for each run of the cohort, and for each seed that a variant lost to a failed run."""
     for variant in cohort.variants:
         blank = Observation(setup=cohort, variant=variant.label, seed=None, metric=METRICS[cohort.quantity])
         parts = variant.parts if isinstance(variant, SuiteVariant) else {"": variant}
@@ -58,7 +58,10 @@ def _value(variant: Variant, task: str, run: Run, quantity: Quantity) -> float:
 
 
 def _failed(variant: Variant, failures: Failures) -> list[Run]:
-    """If a pre-training has diverged, the fine-tunings and evaluations of the other seeds are survivors too."""
+    """Returns the failed runs of the variant and of its ancestors.
+
+    If one seed's pre-training diverged, the downstream results of the other seeds have survivorship bias too.
+    """
     failed: dict[str, Run] = {}
     for run in variant.runs.values():
         for ancestor in (run.id, run.info.get("parent", ""), run.pretraining.id):
@@ -70,14 +73,14 @@ def _defect(run: Run, label: str, quantity: Quantity) -> str:
     if quantity == "score" and run.answers_constantly:
         return f"on {run.task}, a run of {label} predicts the same answer for every example"
     if (share := run.summary.get("trained_share") or 0) > TOLERATED_SHARE:
-        return f"a run of {label} was trained on {share:.0%} of that text"
+        return f"a run of {label} was trained on {share:.0%} of the evaluation corpus"
     if faults := corrected_faults(run):
         return f"an earlier version of actbench trained {label} with {faults[0]}, so it must be trained again"
     return ""
 
 
 def _conditions(run: Run, quantity: Quantity, tuned: Tuned) -> dict[str, Hashable]:
-    """What a cohort's runs may differ in, although it can explain a difference."""
+    """Returns the possible confounders in which a cohort's runs can differ, keyed by their wording in a message."""
     model, pretraining = run.recipe.model, run.pretraining
     conditions: dict[str, Hashable] = {"whether their learning rate was tuned": _tuning_key(run) in tuned}
     if model.dropout and model.has_feed_forward:
@@ -87,7 +90,7 @@ def _conditions(run: Run, quantity: Quantity, tuned: Tuned) -> dict[str, Hashabl
     if run.recipe.budget.minutes:
         environment, hardware = pretraining.info["environment"], pretraining.info["hardware"]
         machine = environment.get("processor"), environment.get("gpu"), hardware.get("threads"), hardware.get("devices")
-        conditions["their hardware, so that equal minutes are no equal budget"] = machine
+        conditions["their hardware, so equal training time is not an equal budget"] = machine
     return conditions
 
 

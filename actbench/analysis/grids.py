@@ -45,7 +45,7 @@ class Point:
 
 @dataclass(frozen=True)
 class Choice:
-    """The point that was chosen for one pre-trained run on one task in one mode, and the others by rank."""
+    """The grid point chosen for one pre-trained run, task and tuning mode, and the other points from best to worst."""
 
     chosen: Point
     others: tuple[Point, ...]
@@ -64,9 +64,10 @@ class Choice:
 
 
 def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:
-    """Chooses among finished fine-tunings of one pre-trained run on one task in one mode, which differ in `axes`.
+    """Selects the best grid point among finished fine-tuning runs that differ only in the settings `axes`.
 
-    The coefficients' learning rates are ignored if no coefficients are trained.
+    The runs must share a pre-trained run, a task and a tuning mode. The coefficients' settings are ignored if no
+    coefficients are trained.
     """
     if not coefficients_learn(runs[0]):
         axes = [axis for axis in axes if axis not in COEFFICIENT_SETTINGS]
@@ -88,7 +89,7 @@ def tuning_mode(run: Run) -> str:
 
 
 def coefficients_learn(run: Run) -> bool:
-    """Whether the run has activation coefficients and, if it is a fine-tuning, updated them."""
+    """Whether the run has activation coefficients and, if it is a fine-tuning run, trained them."""
     return run.info["model"]["activation_parameters"] != 0 and "activation" in trained_kinds(tuning_mode(run))
 
 

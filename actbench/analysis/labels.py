@@ -38,9 +38,9 @@ def activation_label(model: BertSection | GptSection, extra: Sequence[str] = ())
 
 
 def unique_labels(labelled: Collection[tuple[str, str]]) -> dict[tuple[str, str], str]:
-    """For each pair of a label and a hash of its code, returns the label, with the hash if others have that label too.
+    """Maps each (label, code hash) to a unique label, by appending the hash to duplicates: "mine #1a2b".
 
-    That gives "mine #1a2b". A built-in activation has the empty hash, and keeps its label.
+    A built-in activation has an empty hash, and keeps its label.
     """
     uses = Counter(label for label, _ in set(labelled))
     return {
@@ -50,7 +50,7 @@ def unique_labels(labelled: Collection[tuple[str, str]]) -> dict[tuple[str, str]
 
 
 def without_scale(label: str) -> str:
-    """Returns the label of the same activation as it is written."""
+    """Returns the label of the same activation without scale matching."""
     return _without(MATCHED, label)
 
 
@@ -72,9 +72,10 @@ def with_attention(activation: str, label: str) -> str:
 
 
 def usual_partner(label: str, baseline: str, available: Collection[str]) -> str:
-    """Returns the baseline with the attention and at the scale of `label`, as far as `available` has that too.
+    """Returns the label to compare `label` with: the baseline with the same attention and scale, if `available`.
 
-    So the pair differs in one thing. These forms of the baseline are in turn compared with the baseline itself.
+    The pair then differs in only one respect. These forms of the baseline are themselves compared with the unmodified
+    baseline.
     """
     others = [other for other in available if other not in (label, baseline)]
     partner = baseline

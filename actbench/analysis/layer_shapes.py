@@ -1,6 +1,6 @@
 """Tests whether the functions that a model's layers have learned differ in shape.
 
-S seeds, L layers, P points at which a function is known.
+S seeds, L layers, P points at which each function is evaluated.
 """
 
 import math
@@ -19,12 +19,12 @@ from actbench.config.placement import LAYER, short_name
 from actbench.errors import BadInput
 from actbench.store import Run
 
-POINTS = np.flatnonzero(IN_RANGE)[::10]  # of those at which a curve is drawn: -3.0, -2.9, ..., 3.0
-ROUNDING = 1e-12  # shares that differ by less are ties
+POINTS = np.flatnonzero(IN_RANGE)[::10]  # indices into X, for x = -3.0, -2.9, ..., 3.0
+ROUNDING = 1e-12  # variance fractions that differ by less count as ties
 
 
 class LayerEffect(NamedTuple):
-    """The share of the shapes' variance that lies between the layers' means, and its p."""
+    """The fraction of the variance in shape that is explained by the layer (`share`), and its p-value."""
 
     share: float
     p_value: float
@@ -36,7 +36,7 @@ class LayerEffect(NamedTuple):
 
 
 def layer_curves(runs: Iterable[Run]) -> Array:
-    """Returns what the runs' activation has become in each layer, (S, L, P). Raises BadInput without two layers."""
+    """Returns each layer's learned function, (S, L, P). Raises BadInput with fewer than two trainable layers."""
     by_seed = []
     for run in runs:
         layers = []
@@ -46,19 +46,19 @@ def layer_curves(runs: Iterable[Run]) -> Array:
             if has_activation and curve.learnable and curve.slot.removeprefix(LAYER).isdigit():
                 layers.append(curve.final[POINTS])
         if len(layers) < 2:
-            raise BadInput("it takes two layers that each learn one function")
+            raise BadInput("it needs at least two layers that each learn one function")
         by_seed.append(layers)
     return np.array(by_seed)
 
 
 def layer_effect(curves: Array) -> LayerEffect:
-    """Tests the curves (S, L, P) against the other orders of the layers within each seed."""
+    """Runs a permutation test on the curves (S, L, P), by permuting the layers within each seed."""
     S, L, _ = curves.shape
-    # Offset and scale are no part of a shape, because the weights around a function can absorb them.
+    # Normalise offset and scale, because the linear layers around a function can absorb them.
     shapes = (curves - curves.mean(-1, keepdims=True)) / np.maximum(curves.std(-1, keepdims=True), FLAT)
     deviations = shapes - shapes.mean((0, 1))
     variance = np.mean(deviations**2)
-    if variance < FLAT**2:  # all have one shape, as frozen coefficients do
+    if variance < FLAT**2:  # all curves have the same shape, as with frozen coefficients
         return LayerEffect(0.0, 1.0, S)
     shares = []
     for order in _orders(S, L):
@@ -68,9 +68,9 @@ def layer_effect(curves: Array) -> LayerEffect:
 
 
 def _orders(n_seeds: int, n_layers: int) -> Iterator[NDArray[np.int64]]:
-    """Yields the true order of the layers, (S, L), and then all others or, if they are too many, a sample of them."""
+    """Yields the true order of the layers, (S, L), then all permutations, or a random sample if there are too many."""
     in_order = tuple(range(n_layers))
-    # Ordering all seeds alike changes nothing, so the first can keep its order.
+    # Applying one permutation to all seeds changes nothing, so the first seed can keep its order.
     if n_seeds > 1 and math.factorial(n_layers) ** (n_seeds - 1) <= RESAMPLES:
         for others in product(permutations(in_order), repeat=n_seeds - 1):
             yield np.array([in_order, *others])

@@ -1,4 +1,4 @@
-"""An activation that has let one decoder see later tokens gets no verdict, even where its other runs have finished."""
+"""An activation that leaked future tokens in any GPT run gets no verdict, even if its other runs finished."""
 
 from collections.abc import Sequence
 
@@ -7,7 +7,7 @@ from actbench.store import Run, identity_hash
 
 
 def discredited(runs: Sequence[Run]) -> set[str]:
-    """Returns the ids of those runs that have leaked, or that have the activation of one that has."""
+    """Returns the IDs of the runs that leaked future tokens, and of the finished runs with the same activation."""
     leaking = {_activation(run) for run in runs if run.leaked}
     if not leaking:
         return set()
@@ -15,7 +15,7 @@ def discredited(runs: Sequence[Run]) -> set[str]:
 
 
 def _activation(run: Run) -> str:
-    """Identifies the code and its options, at any scale."""
+    """Returns a hash of the model family and of the activation's code and options. It ignores scale matching."""
     model = run.recipe.model
     options = {slot: spec.options for slot, spec in placement(model).items()}
     return identity_hash({"family": model.family, "code": run.info.get("code"), "options": options})

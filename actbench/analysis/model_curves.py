@@ -19,7 +19,7 @@ from actbench.config.placement import LAYER, POOLER, format_slots, has_custom_bl
 from actbench.errors import BadInput, Problem, nearest
 from actbench.store import Run
 
-BEFORE, PRETRAINED, LIKE_GELU = "before training", "pre-trained", "start, like GELU"
+BEFORE, PRETRAINED, LIKE_GELU = "before training", "pre-trained", "GELU-like init"
 IN_RANGE = np.abs(X) <= 3 + 1e-9  # curves are compared on [-3, 3]
 FLAT = 1e-6  # relative to a curve's largest value: smaller steps are rounding noise and count as flat
 REFERENCES = {"gelu": X * ndtr(X), "relu": np.maximum(X, 0.0), "silu": X * expit(X)}
@@ -50,7 +50,7 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
     for run, kind, label in zip(runs, kinds, _unique_labels(runs, kinds, by_task=by_task), strict=True):
         slots = {curve.slot: curve for curve in slot_curves(run)}
         if has_custom_block(run.recipe.model) and not any(slot.startswith(LAYER) for slot in slots):
-            raise BadInput(Problem("a whole block has no curve to draw", run.id))
+            raise BadInput(Problem("a custom feed-forward block has no curve to draw", run.id))
         if not slots:
             raise BadInput(Problem("has no feed-forward blocks, and so no activations to draw", run.id))
         activation = "" if by_task else run.activation
@@ -146,7 +146,7 @@ def chosen_slots(models: Sequence[ModelCurves], names: Sequence[str] | None = No
 
 
 def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
-    """Returns notes on the inputs used to draw activations that depend on the whole row, if there are any."""
+    """Returns notes on the inputs used to draw activations that depend on the whole hidden vector, if any do."""
     drawn = [curve for model in models for curve in model.slots.values() if curve.whole_row]
     notes = []
     for sampled, rows in (
@@ -155,7 +155,8 @@ def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
     ):
         names = sorted({short_name(curve.activation) for curve in drawn if (curve.inputs is not None) == sampled})
         if names:
-            notes.append(f"{' and '.join(names)}: a value depends on its whole row; the curve is that for {rows}.")
+            subject = " and ".join(names)
+            notes.append(f"{subject}: each output depends on the whole hidden vector; the curve uses {rows}.")
     return notes
 
 
@@ -178,8 +179,8 @@ class Shape(TypedDict):
     falls: float
     turns: int  # changes of direction
     lowest: float
-    lowest_at: float  # where it is first reached
-    nearest: str  # of REFERENCES
+    lowest_at: float  # the first x at which the minimum is reached
+    nearest: str  # the name of the closest of REFERENCES
     distance: dict[str, Distance]  # from each of REFERENCES
 
 

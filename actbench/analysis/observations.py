@@ -1,4 +1,4 @@
-"""What the analysis knows of a run, whichever trainer made it, and what keeps two variants from getting a verdict."""
+"""The trainer-independent record of a run's result, and the checks that rule out a verdict on two variants."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from actbench.analysis.verdicts import Direction, Withheld
 
-if TYPE_CHECKING:  # it imports scipy, which commands that only list runs do without
+if TYPE_CHECKING:  # this imports scipy, which commands that only list runs do not need
     from actbench.analysis.task_means import Results
 
 SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
-LENGTH_TOLERANCE = 0.002  # of tokens, steps or epochs: 1 % more training can gain as much as a good activation
-TIME_TOLERANCE = 0.02  # a time budget ends after a whole step
+LENGTH_TOLERANCE = 0.002  # relative, in tokens, steps or epochs: 1% more training can gain as much as a good activation
+TIME_TOLERANCE = 0.02  # looser, because a time budget ends only after a whole step
 
 Status = Literal["finished", "diverged", "crashed"]
 
 
 class Metric(NamedTuple):
-    """What is measured. `better` is None if neither direction is. Only a loss in nats has a margin."""
+    """A metric. `better` is None if neither direction is better. Only a loss in nats has an equivalence margin."""
 
     name: str
     better: Direction | None
@@ -45,8 +45,8 @@ class Budget(NamedTuple):
 class Observation:
     """One run's value of one metric. Only observations with the same `setup` are compared.
 
-    Two observations are a pair if they share `seed`, `repeat` and `task`. The seed is the independent unit: its
-    repeats, such as the fine-tunings of one model, are averaged, and then its tasks.
+    Two observations are a pair if they share `seed`, `repeat` and `task`. The seed is the independent unit. Values
+    are averaged first over a seed's repeats, such as the fine-tuning runs of one model, and then over its tasks.
     """
 
     setup: Hashable
@@ -59,19 +59,20 @@ class Observation:
     task: str = ""
     budget: Budget = field(default_factory=Budget)
     parameters: int | None = None
-    conditions: Mapping[str, Hashable] = field(default_factory=dict)  # equal in all runs; named as in a sentence
-    defect: str = ""  # why its value says nothing about the variant
+    # possible confounders, which must be equal in all runs; the keys are quoted in messages
+    conditions: Mapping[str, Hashable] = field(default_factory=dict)
+    defect: str = ""  # why this value is invalid as evidence about the variant
 
 
 class Obstacle(NamedTuple):
-    """What stands in the place of a verdict, and why."""
+    """The status that is reported instead of a verdict, and the reason for it."""
 
     verdict: Withheld
     reason: str
 
 
 def observed(variant: str, results: Results, metric: Metric = LOSS, setup: Hashable = None) -> list[Observation]:
-    """The observations of a variant whose runs have all finished, and of which only the values are known."""
+    """Builds observations from bare values, for a variant whose runs have all finished."""
     observations = []
     for task, values in results.items():
         for (seed, repeat), value in values.items():
@@ -89,7 +90,7 @@ def sizes_differ(parameters_ratio: float | None) -> bool:
 
 
 def survivors(*sides: Sequence[Observation]) -> Obstacle | None:
-    """Rules out a verdict if a run of either side has failed: the others are no random sample."""
+    """Rules out a verdict if a run of either side failed, because the remaining runs are not a random sample."""
     clauses = []
     for side in sides:
         n_seeds = len({each.seed for each in side})
@@ -98,7 +99,7 @@ def survivors(*sides: Sequence[Observation]) -> Obstacle | None:
                 clauses.append(f"{side[0].variant} {status} on {len(failed)} of {n_seeds} seeds")
     if not clauses:
         return None
-    return Obstacle("runs failed", f"{' and '.join(clauses)}, and the surviving runs may be the lucky ones")
+    return Obstacle("runs failed", f"{' and '.join(clauses)}, so the remaining runs may be a biased sample")
 
 
 def unfairness(treatment: Sequence[Observation], baseline: Sequence[Observation]) -> Obstacle | None:
@@ -123,7 +124,7 @@ def _unequal_sizes(treatment: Sequence[Observation], baseline: Sequence[Observat
 
 
 def _unequal_budgets(treatment: Sequence[Observation], baseline: Sequence[Observation]) -> Iterator[str]:
-    """A budget is fair if it is equal in the most exact measure of length that both sides have, or else in time."""
+    """Yields a reason if the budgets differ both in time and in the most exact measure of length that both have."""
     known = {}
     for unit in Budget._fields:
         spent, baseline_spent = (_mean([getattr(each.budget, unit) for each in side]) for side in (treatment, baseline))

@@ -1,4 +1,4 @@
-"""The verdict on a claim that several experiments have tested, each in its own set-up."""
+"""Pools several experiments on one claim, each with its own set-up, into one verdict."""
 
 from collections.abc import Mapping, Sequence
 from statistics import fmean
@@ -11,13 +11,19 @@ PooledVerdict = ClaimVerdict | Literal["depends on the set-up"]
 
 
 def merged_by_seed(experiments: Sequence[Mapping[int, float]]) -> Estimate:
-    """One estimate from experiments that share their seeds, and so are not independent. Each has its pairs by seed."""
+    """Merges experiments that share seeds, and so are not independent, by averaging their differences per seed.
+
+    Each experiment maps a seed to its paired difference.
+    """
     seeds = dict.fromkeys(seed for by_seed in experiments for seed in by_seed)
     return paired([fmean(by_seed[seed] for by_seed in experiments if seed in by_seed) for seed in seeds])
 
 
 def pooled_verdict(pooled: Estimate, by_setup: Sequence[Estimate], pairs: int, better: Direction) -> PooledVerdict:
-    """Significant effects of opposite sign are not averaged to zero. Each is corrected for the number of set-ups."""
+    """Returns the verdict on the `pooled` estimate, unless two set-ups have significant effects of opposite sign.
+
+    Such effects must not be averaged to zero. Each set-up's test is Bonferroni-corrected for the number of set-ups.
+    """
     policy = Policy(better=better)
     verdicts = {decide(estimate.interval(tests=len(by_setup)), pairs, policy) for estimate in by_setup}
     if {"better", "worse"} <= verdicts:

@@ -1,6 +1,6 @@
-"""The numbers that a finished run gives. Each is paired by seed, tested and claimed about in the same way.
+"""The metrics (quantities) of a finished run. All are paired by seed, tested and used in claims in the same way.
 
-A study file calls a quantity a claim's `measure`.
+In a study file, a claim's `measure` names a quantity.
 """
 
 from itertools import combinations
@@ -17,7 +17,7 @@ Quantity = Literal[
     "loss", "score", "bits_per_byte", "rank_up", "rank_down", "similarity", "units_needed", "largest_input"
 ]
 
-MAIN: tuple[Quantity, ...] = ("loss", "score")  # one of them is a run's result, unless it is an analysis
+MAIN: tuple[Quantity, ...] = ("loss", "score")  # every run except an analysis has one of these as its main result
 METRICS: dict[Quantity, Metric] = {
     "loss": LOSS,
     "score": Metric("score", "higher", "points"),
@@ -33,7 +33,7 @@ MATRICES: dict[Quantity, str] = {"rank_up": "in", "rank_down": "out"}  # as anal
 
 
 def main_quantity(task: str | None) -> Quantity:
-    """A task has scores; without one, results are losses."""
+    """Returns "score" for a run on a task, and "loss" otherwise."""
     return "loss" if task is None else "score"
 
 
@@ -42,7 +42,7 @@ def values_of(run: Run) -> dict[Quantity, float]:
     if run.kind == "analyze":
         try:
             return _of_analysis(run)
-        except BadInput:  # a damaged file, which the report's section of analyses names
+        except BadInput:  # the file is damaged; the report says so in its section on analyses
             return {}
     if run.imported:
         return {}
@@ -58,13 +58,19 @@ def values_of(run: Run) -> dict[Quantity, float]:
 
 
 def tokenizer_drops(run: Run) -> list[str]:
-    """What the tokenizer of an evaluation loses of the text, as "case". Older runs have no record of that."""
+    """Returns what an evaluation's tokenizer discards from the text, such as "case".
+
+    Older runs did not record this, so it is inferred from their recipe.
+    """
     is_wordpiece = (run.recipe.model.family, run.recipe.tokenizer.kind) == ("gpt", "wordpiece")
     return run.summary.get("tokenizer_drops", ["white space"] if is_wordpiece else [])
 
 
 def bits_per_byte(run: Run) -> float | None:
-    """None if the tokenizer loses text. Older runs have recorded a number then, which is too low."""
+    """Returns the run's bits per byte, or None if the tokenizer is lossy.
+
+    Older runs recorded a value even with a lossy tokenizer. That value is too low, and is ignored.
+    """
     bits = run.summary.get("bits_per_byte")
     return None if bits is None or tokenizer_drops(run) else bits
 
@@ -86,7 +92,7 @@ def _of_analysis(run: Run) -> dict[Quantity, float]:
 
 
 def rank_by_shape(run: Run, quantity: Quantity) -> float | None:
-    """Returns the rank that the analysis would have found in random matrices; None if its record does not tell."""
+    """Returns the mean effective rank of random matrices of the same shapes; None if the run did not record it."""
     matrices = _matrices(run, quantity)
     if not all(matrix.get("effective_rank_of_random") for matrix in matrices):
         return None
@@ -100,7 +106,7 @@ def _matrices(run: Run, quantity: Quantity) -> list[dict[str, float]]:
 
 
 def text_name(files: str) -> str:
-    """Names a text wherever it lies: "data/news.txt" and "data/news/*.txt" are both "news"."""
+    """Returns a corpus's name without its path: "data/news.txt" and "data/news/*.txt" are both "news"."""
     names = []
     for file in files.split(", "):
         parts = [part for part in PurePath(file).parts if "*" not in part]

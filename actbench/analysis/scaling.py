@@ -1,8 +1,9 @@
-"""How a difference of losses changes with the size of the model.
+"""How a difference in loss changes with model size.
 
-The slope is that of a straight line through the differences against log2 of the parameters. Sizes that share a seed
-are not independent, so each seed gets its own slope, and the t-interval is over those. tests/analysis/test_scaling.py
-simulates its coverage. The line summarises the sizes that were trained, and predicts no other.
+The slope is that of a straight line through the differences against log2 of the parameter count. Sizes that share a
+seed are not independent, so a slope is fitted for each seed, and the t-interval is over those slopes.
+tests/analysis/test_scaling.py simulates its coverage. The line summarises the sizes that were trained, and is not a
+prediction for other sizes.
 """
 
 import math
@@ -22,7 +23,7 @@ from actbench.store.index import flat
 
 
 class Slope(NamedTuple):
-    """The change of a difference per doubling of the parameters. Its verdict is "lower", "higher" or no such thing."""
+    """The change in a difference per doubling of the parameters. If significant, `verdict` is "lower" or "higher"."""
 
     estimate: Estimate
     seeds: int
@@ -30,7 +31,7 @@ class Slope(NamedTuple):
 
 
 class SizePoint(NamedTuple):
-    """A finding in one model. Its values times `factor` are in the unit of its trend."""
+    """A finding at one model size. Multiplying its values by `factor` converts them to the trend's unit."""
 
     comparison: Comparison
     finding: Finding
@@ -39,15 +40,16 @@ class SizePoint(NamedTuple):
 
     @property
     def is_fair(self) -> bool:
-        """Whether it has a difference that neither failed runs nor an unfair comparison have distorted."""
+        """Whether the point has a difference that is not biased by failed runs or by an unfair comparison."""
         return self.finding.difference.mean is not None and not self.finding.difference.withheld
 
 
 @dataclass(frozen=True)
 class SizeTrend:
-    """One variant against its baseline in models of several sizes, from the smallest.
+    """One variant against its baseline at several model sizes, the smallest first.
 
-    `slope` is None without two fair sizes whose seeds are either shared or all different.
+    `slope` is None unless at least two sizes have a fair comparison, and their seeds either overlap in all sizes or are
+    all different.
     """
 
     points: tuple[SizePoint, ...]
@@ -70,7 +72,7 @@ class SizeTrend:
 def size_trends(comparisons: Iterable[Comparison], *, is_one_setup: bool = False) -> list[SizeTrend]:
     """A trend for each pair of variants and each set-up that was pre-trained at several sizes.
 
-    With `is_one_setup`, the models form one series whatever else they differ in, and a single size is one too.
+    With `is_one_setup`, the models form one series whatever else they differ in, and a single size also gives a trend.
     """
 
     def series_of(comparison: Comparison) -> tuple[object, ...]:
@@ -89,7 +91,10 @@ def size_trends(comparisons: Iterable[Comparison], *, is_one_setup: bool = False
 
 
 def _one_model_per_size(series: Sequence[Comparison]) -> list[list[Comparison]]:
-    """If a size was trained in several ways, only models of one budget, batch and learning rate are joined."""
+    """Splits a series into lines that have one model per size.
+
+    If a size was trained in several ways, a line joins only models with the same budget, batch and learning rate.
+    """
 
     def training(comparison: Comparison) -> str:
         recipe = comparison.variant.first.recipe
@@ -104,7 +109,7 @@ def _one_model_per_size(series: Sequence[Comparison]) -> list[list[Comparison]]:
 
 
 def _trend(series: Sequence[Comparison]) -> SizeTrend:
-    """Nats per token depend on the tokenizer, so models with different ones are compared in bits per byte."""
+    """Builds a series' trend. Nats per token depend on the tokenizer, so bits per byte are used if it differs."""
     runs = [comparison.variant.first for comparison in series]
     has_one_tokenizer = len({run.info["data"]["hash"] for run in runs}) == 1
     in_bits = not has_one_tokenizer and all(map(bits_per_nat, runs))
@@ -122,7 +127,7 @@ def _trend(series: Sequence[Comparison]) -> SizeTrend:
 
 
 def slope_over_sizes(differences: Mapping[int, Mapping[Any, float]]) -> Slope | None:
-    """The least-squares slope per doubling. `differences` are those of the pairs, by parameters and then by seed."""
+    """Returns the least-squares slope per doubling. `differences[parameters][seed]` is a paired difference."""
     if len(differences) < 2:
         return None
     centre = fmean(map(math.log2, differences))
@@ -142,7 +147,7 @@ def slope_over_sizes(differences: Mapping[int, Mapping[Any, float]]) -> Slope | 
 
 
 def bits_per_nat(run: Run) -> float | None:
-    """The bits per byte that one nat per token is on the run's held-out data; None for files of token ids."""
+    """Returns the factor from nats per token to bits per byte on the validation data; None for token ID files."""
     data: Mapping[str, Any] = run.info["data"]
     held_out = data.get("splits", {}).get("validation", {})
     return held_out["tokens"] / held_out["bytes"] / math.log(2) if held_out.get("bytes") else None

@@ -1,8 +1,8 @@
 """How much sooner a variant reaches its baseline's final loss: in tokens, seconds and FLOPs, paired by seed.
 
-A run reaches a loss once its smoothed curve stays at or below it. A speed-up is the baseline's cost of reaching its
-own final loss over the variant's cost of reaching the same; over seeds it is the geometric mean. Before its first
-logged loss a curve is unknown.
+A run reaches a loss once its smoothed curve stays at or below that loss. A speed-up is the baseline's cost of reaching
+its own final loss, divided by the variant's cost of reaching that loss. Speed-ups are averaged over seeds by the
+geometric mean. A curve is not extrapolated before its first logged loss.
 """
 
 import math
@@ -83,12 +83,12 @@ class Speedup:
     difference: Difference
     crossings: Mapping[int, Crossing | None]
     ratio: float | None = None
-    interval: Interval | None = None  # the t-interval, 95 %
-    bootstrap: Interval | None = None  # the studentised interval; needs 6 pairs
+    interval: Interval | None = None  # the 95% t-interval
+    bootstrap: Interval | None = None  # the studentised bootstrap interval; needs 6 pairs
     at_most: float | None = None
     at_least: float | None = None
     caution: str = ""
-    withheld: str = ""  # why it has no ratio: runs have failed, or the comparison is unfair
+    withheld: str = ""  # why there is no ratio: runs failed, or the comparison is unfair
 
     @property
     def reached(self) -> int:
@@ -105,8 +105,8 @@ def speedups(
 ) -> list[Speedup]:
     """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs.
 
-    `chosen` and `tuning_runs` are those of `comparisons.compare_runs`. Raises BadInput where no finished pre-training run
-    has the baseline's activation, or nothing to compare with it.
+    For `chosen` and `tuning_runs`, see `comparisons.compare_runs`. Raises BadInput if no finished pre-training run has
+    the baseline's activation, or if there is nothing to compare with the baseline.
     """
     models, _ = cohorts_by_result([run for run in runs if run.measure == "pretrain"], chosen)
     if not models:
@@ -156,8 +156,8 @@ def token_speedups(cohort: Cohort, baseline: str) -> dict[Variant, Speedup]:
 def losses_at_equal_time(cohort: Cohort) -> tuple[float, dict[Variant, float | None]]:
     """Returns the median training time of the fastest variant, and each variant's mean validation loss at that time.
 
-    A variant's median speed turns the time into tokens, so that a run on a busy machine does not count as a slow one.
-    A loss is interpolated between validations, and is None if a run had none by then.
+    The time is converted to tokens by the variant's median throughput, so that a busy machine does not penalise a run.
+    Losses are interpolated between validations. A variant's loss is None if one of its runs had no validation by then.
     """
     times = {
         each: median(summary["tokens"] for summary in each.summaries) / each.tokens_per_second
@@ -176,7 +176,10 @@ def losses_at_equal_time(cohort: Cohort) -> tuple[float, dict[Variant, float | N
 
 
 def curves_of(run: Run, kind: LossKind = "validation") -> dict[Resource, Curve]:
-    """Returns the run's curves by each kind of cost, smoothed for training. Raises BadInput without such a loss."""
+    """Returns the run's loss curve against each resource. Training losses are smoothed.
+
+    Raises BadInput if the run logged no loss of this kind.
+    """
     rows = run.metrics()
     tokens, loss = logged_losses(rows, kind, "tokens")
     seconds, _ = logged_losses(rows, kind, "seconds")
@@ -207,7 +210,7 @@ def _speedup(
     costs = {}
     for seed, (curve, _) in pairs.items():
         crossing = crossings[seed]
-        costs[seed] = crossing.spent if crossing else curve.spent[-1]  # if it never got there, all that it spent
+        costs[seed] = crossing.spent if crossing else curve.spent[-1]  # never reached: use the run's total cost
     log_ratio = paired_difference(
         {seed: math.log(end.spent) for seed, end in ends.items()},
         {seed: math.log(cost) for seed, cost in costs.items()},

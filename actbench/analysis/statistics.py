@@ -4,8 +4,8 @@ Two runs with the same seed differ only in the activation, so the seed's shared 
 independent unit is the pre-training seed: differences of fine-tuned runs are averaged within each pre-training seed
 before they are tested.
 
-Intervals are t-intervals, which keep their nominal coverage with few seeds: benchmarks/coverage.py compares them with
-bootstrap intervals, docs/statistics.md shows the numbers.
+Confidence intervals are t-intervals, which keep their nominal coverage with few seeds. benchmarks/coverage.py compares
+them with bootstrap intervals, and docs/statistics.md shows the numbers.
 """
 
 import math
@@ -26,8 +26,8 @@ from actbench.analysis.verdicts import ENOUGH_PAIRS, Policy, Verdict, Withheld, 
 Aggregate = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # reduces values by seed to independent samples
 
 RESAMPLES = 9_999  # a permutation test is exact up to 13 pairs, 2**13 = 8192; above, it samples this many sign flips
-RANDOM_SEED = 0  # the same runs give the same numbers
-MAX_T = 1e4  # scipy's noncentral t fails for larger ones
+RANDOM_SEED = 0  # fixed, so that the same runs give the same numbers
+MAX_T = 1e4  # scipy's noncentral t distribution fails for larger t statistics
 MAX_SEEDS = 10_000  # upper limit of the search in `seeds_needed`
 
 
@@ -44,65 +44,79 @@ class Spread:
 class Difference:
     """Treatment minus baseline over pairs of runs, with its uncertainty.
 
-    A field is None if there are too few pairs: `mean` needs one, the t-interval and the paired t-test's p two,
-    `d_z` three, and the studentised bootstrap interval ENOUGH_PAIRS.
+    There are three versions of the t-interval of the mean:
+
+    - `interval_95` is the ordinary 95% confidence interval, without correction for multiple comparisons.
+    - `interval` is widened by Holm's correction for a family of `tests` comparisons, and excludes zero if and only if
+      `holm_p` is at most 5%. For a single comparison it equals `interval_95`.
+    - `bounds` is what verdicts use. It equals `interval`, except that it is (0, 0) instead of None if every paired
+      difference is zero.
+
+    A field is None if there are too few pairs: `mean` needs one, the t-intervals and `p_value` two, `d_z` three, and
+    the studentised bootstrap interval six. The t-intervals are also None if all paired differences are equal.
+    After Welch's test of unpaired runs, `pairs` is 0, and `interval` is set but `interval_95` is not.
     """
 
     mean: float | None = None
-    sd: float | None = None  # of the paired differences
+    sd: float | None = None  # standard deviation of the paired differences
     interval_95: Interval | None = None
+    """the 95% confidence interval of the mean, not corrected for multiple comparisons"""
     bootstrap_interval_95: Interval | None = None
     p_value: float | None = None
     holm_p: float | None = None  # adjusted by Holm's method for all comparisons that are reported together
     permutation_p: float | None = None
-    least_permutation_p: float | None = None  # the smallest that the permutation test could have given
+    least_permutation_p: float | None = None  # the smallest p-value that the permutation test could have given
     d_z: float | None = None
     d_z_interval_95: Interval | None = None
     pairs: int
-    dropped: int  # runs without a partner
+    dropped: int  # runs that were left out because they have no paired run
     caution: str  # why the result is inconclusive, or empty
-    tests: int = 1  # the size of its family of tests
-    interval: Interval | None = None  # `interval_95` as wide as Holm's correction makes it; see `corrected`
-    margin: float | None = None  # within which it is too small to matter; None for a score
-    withheld: Withheld | None = None  # stands in the place of its verdict, for the reason in `caution`
+    tests: int = 1  # the number of comparisons in its family for Holm's correction
+    interval: Interval | None = None
+    """`interval_95` widened by Holm's correction (see `corrected`); the two are equal for a single comparison"""
+    margin: float | None = None  # the equivalence margin: smaller differences are negligible. None for a score
+    withheld: Withheld | None = None  # reported instead of a verdict, for the reason in `caution`
 
     @property
     def is_significant(self) -> bool:
-        """Whether the difference is significant: it can get a verdict, and its adjusted p is at most 5 %."""
+        """Whether the difference can get a verdict, and its Holm-adjusted p-value is at most 5%."""
         p = self.p_value if self.holm_p is None else self.holm_p
         return not self.withheld and self.pairs >= ENOUGH_PAIRS and p is not None and p <= 1 - CONFIDENCE
 
     @property
     def estimate(self) -> Estimate:
-        """Its mean and standard error."""
+        """The mean difference and its standard error."""
         if self.mean is None or self.sd is None:
             return Estimate(self.mean or 0.0)
         return Estimate(self.mean, self.sd / math.sqrt(self.pairs), self.pairs - 1)
 
     @property
     def bounds(self) -> Interval | None:
-        """Its `interval`, or (0, 0) if the two runs of every pair have the same result."""
+        """The interval that verdicts use: `interval`, but (0, 0) instead of None if every paired difference is zero.
+
+        Identical results have no variance and so no t-interval, but should still count as equivalent.
+        """
         return (0.0, 0.0) if self.interval is None and self.mean == 0 else self.interval
 
     @property
     def is_within_margin(self) -> bool:
-        """Whether its whole interval lies within ± the margin."""
+        """Whether `bounds` lies entirely within ± `margin`."""
         return lies_within(self.bounds, self.margin)
 
     def verdict(self, policy: Policy, *, has_failures: bool = False) -> Verdict:
-        """What the policy makes of it."""
+        """Returns the verdict under `policy`; "runs failed" if `has_failures`, or else `withheld` if that is set."""
         if has_failures:
             return "runs failed"
         return self.withheld or decide(self.bounds, self.pairs, policy)
 
     @property
     def loss_verdict(self) -> Verdict:
-        """The verdict on a difference of losses, with its own margin."""
+        """The verdict if the values are losses (lower is better), with this difference's `margin`."""
         return self.verdict(Policy(margin=self.margin))
 
     @property
     def is_level(self) -> bool:
-        """Whether the two are equivalent: the interval includes zero, and lies within the margin."""
+        """Whether the two sides are equivalent: the confidence interval includes zero, and lies within the margin."""
         return self.loss_verdict == "level"
 
 
@@ -145,7 +159,7 @@ def with_second_opinions(difference: Difference, values: Sequence[float]) -> Dif
 
 
 def t_test(differences: Iterable[float]) -> Difference:
-    """Tests the mean of independent differences against zero. That is all that a verdict needs."""
+    """Runs a t-test of the mean of independent differences against zero. A verdict needs no other statistic."""
     values = _finite(differences)
     n = len(values)
     if n == 0:
@@ -167,7 +181,7 @@ def t_test(differences: Iterable[float]) -> Difference:
 
 
 def half_width(sd: float, n: int, tests: int = 1) -> float:
-    """Returns half the width of the t-interval of a mean of n values, at a level of 5 % / `tests`."""
+    """Returns the half-width of the t-interval of a mean of n values, at a significance level of 5% / `tests`."""
     return -float(special.stdtrit(n - 1, TAIL / tests)) * sd / math.sqrt(n)
 
 
@@ -179,7 +193,7 @@ def _finite(values: Iterable[float]) -> list[float]:
 
 
 def permutation_p(differences: Sequence[float]) -> float:
-    """Returns the two-sided p of the sign-flip test: how extreme the mean is over all 2**n sign assignments."""
+    """Returns the two-sided p-value of the sign-flip test, which ranks the mean among all 2**n sign assignments."""
     values = np.asarray(differences)
     result = stats.permutation_test(
         (values / (np.abs(values).max() or 1.0),),
@@ -205,7 +219,7 @@ def studentised_interval(differences: Sequence[float]) -> Interval:
 
 
 def effect_size(mean: float, sd: float, n: int) -> tuple[float, Interval] | tuple[None, None]:
-    """Returns d_z = mean / sd of n paired differences, and its interval; None for both below three of them.
+    """Returns d_z = mean / sd of n paired differences, and its confidence interval; both are None if n < 3.
 
     Hedges' factor corrects its bias (Hedges 1981, *Distribution theory for Glass's estimator of effect size*, eq. 6e).
     The interval inverts the noncentral t distribution (Cumming & Finch 2001), and so excludes zero where the t-interval
@@ -231,7 +245,7 @@ def hedges_factor(degrees: int) -> float:
 
 
 def corrected(family: Sequence[Difference]) -> list[Difference]:
-    """The differences with the p-values and intervals that `holm_corrected` gives them as one family of tests."""
+    """Returns the differences with p-values and confidence intervals corrected as one family by Holm's method."""
     corrections = holm_corrected([difference.estimate for difference in family])
     tests = sum(p is not None for p, _ in corrections)
     return [
@@ -241,7 +255,7 @@ def corrected(family: Sequence[Difference]) -> list[Difference]:
 
 
 def power(difference: float, sd: float, n: int) -> float:
-    """Returns the probability that the paired t-test over n seeds detects a true `difference` at 5 %.
+    """Returns the probability that the paired t-test over n seeds detects a true `difference` at the 5% level.
 
     `sd` is the standard deviation of paired differences (Cohen 1988, *Statistical Power Analysis for the Behavioral
     Sciences*, ch. 2). It must be positive, and n at least 2.
@@ -253,7 +267,7 @@ def power(difference: float, sd: float, n: int) -> float:
 
 
 def sd_interval(sd: float, n: int) -> Interval:
-    """Returns the 95 % interval of the true standard deviation when n normal values gave `sd`."""
+    """Returns the 95% confidence interval of the true standard deviation, given `sd` of n normal values."""
     low, high = (sd * math.sqrt((n - 1) / float(stats.chi2.ppf(q, n - 1))) for q in (1 - TAIL, TAIL))
     return low, high
 
@@ -261,8 +275,8 @@ def sd_interval(sd: float, n: int) -> Interval:
 def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8) -> tuple[int | None, ...]:
     """Returns how many seeds detect `difference` with the power `target`, when `sd` was measured over `n` pairs.
 
-    Three numbers: for `sd` and for the ends of its interval. Each is at least ENOUGH_PAIRS; None stands for more than
-    MAX_SEEDS.
+    Returns three numbers: one for `sd`, and one for each end of its confidence interval. Each is at least
+    ENOUGH_PAIRS, or None if more than MAX_SEEDS would be needed.
     """
     numbers = range(ENOUGH_PAIRS, MAX_SEEDS + 1)
     indices = (
@@ -272,15 +286,19 @@ def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8) -> t
 
 
 def minimum_detectable(sd: float, n: int, target: float = 0.8) -> tuple[float, ...]:
-    """Returns the smallest difference that `n` seeds detect with the power `target`, for `sd` and its interval."""
+    """Returns the smallest difference that `n` seeds detect with the power `target`.
+
+    Returns three numbers: one for `sd`, and one for each end of its confidence interval.
+    """
     ratio = float(optimize.brentq(lambda ratio: power(ratio, 1.0, n) - target, 0.0, 1000.0))
     return tuple(ratio * value for value in (sd, *sd_interval(sd, n)))
 
 
 def ratio_interval(numerators: Sequence[float], denominators: Sequence[float], critical_t: float) -> Interval | None:
-    """The interval of the ratio of two means of paired values (Fieller 1954); None unless the second is shown above 0.
+    """Returns the confidence interval of the ratio of two means of paired values (Fieller 1954).
 
-    It holds every r for which a t-test accepts that `numerators - r * denominators` has a mean of zero.
+    It contains every r for which a t-test does not reject that `numerators - r * denominators` has a mean of zero.
+    Returns None unless the mean of `denominators` is significantly above zero.
     """
     top, bottom = float(np.mean(numerators)), float(np.mean(denominators))
     noise = np.cov(numerators, denominators) * critical_t**2 / len(numerators)

@@ -1,7 +1,7 @@
-"""Groups a model's tasks into suites, such as GLUE with 100 examples: the tasks of one table, which share a mean.
+"""Groups a model's tasks into suites, such as GLUE with 100 examples. A suite's tasks share a table and a mean.
 
-A suite is a cohort whose result is that mean. So it is compared, corrected and claimed about as a single task is.
-Each quantity has its own suites. Texts count as tasks, and an analysis is a suite of one.
+A suite is a cohort whose result is that mean, so comparisons, corrections and claims treat it like a single task. Each
+quantity has its own suites. Evaluation corpora count as tasks, and an analysis is a suite with one task.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -19,7 +19,7 @@ from actbench.store.schema import Summary
 
 GLUE, PROBES, ZERO_SHOT, OWN, TEXTS = "glue", "probes", "zero-shot", "own-tables", "texts"
 GLUE_TASKS = ("cola", "sst2", "mrpc", "stsb", "qqp", "mnli", "qnli", "rte", "wnli")  # in the order of its leaderboard
-SQUAD_TASKS = ("squad", "squad_v2")  # each stands alone
+SQUAD_TASKS = ("squad", "squad_v2")  # each is a suite of its own
 TITLES = {
     GLUE: "GLUE",
     PROBES: "stand-in tasks",
@@ -42,7 +42,7 @@ class SuiteKey(NamedTuple):
 
     @property
     def heading(self) -> str:
-        """As in "GLUE with 100 examples, epochs 3". An analysis has none."""
+        """The table's heading, as in "GLUE with 100 examples, epochs 3". Empty for an analysis."""
         heading = TITLES.get(self.kind, "")
         if self.train_size is not None:
             heading += f" with {self.train_size} examples"
@@ -65,7 +65,7 @@ class SuiteVariant(Variant):
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Suite(Cohort):
-    """One model's cohorts on tasks of one kind, which is its `task`. Its `variants` are those that have a mean."""
+    """One model's cohorts on tasks of one kind. `task` names that kind, and `variants` have results on all tasks."""
 
     parts: Mapping[str, Cohort]  # by task
     rows: tuple[SuiteVariant, ...]  # every activation, even if it lacks a task
@@ -81,7 +81,7 @@ class Suite(Cohort):
 
     @property
     def tokens(self) -> int:
-        """How long its model was pre-trained; 0 if that is not recorded."""
+        """The number of tokens that the model was pre-trained on; 0 if that is not recorded."""
         return self.rows[0].first.pretraining.summary.get("tokens", 0)
 
 
@@ -96,7 +96,7 @@ def task_score(summary: Summary) -> float:
 
 
 def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
-    """Groups the cohorts of fine-tunings, zero-shot tasks, other texts and analyses. Each is in one suite."""
+    """Groups the cohorts of fine-tuning, zero-shot tasks, evaluation corpora and analyses. Each is in one suite."""
     measured = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot", "evaluate", "analyze")]
     measured = [cohort for cohort in measured if cohort.text != HELD_OUT]
 
@@ -113,9 +113,10 @@ def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
 
 
 def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite, list[Suite]]:
-    """Returns the suites that are no controls, each with its controls, the longest trained first.
+    """Maps each suite that is not a control to its controls, the longest-trained first.
 
-    A control has only the baseline. It stands beside a model that compares activations, or else is trained for longer.
+    A control is a suite that has only the baseline. It belongs to a suite on the same tasks that either compares
+    activations or was pre-trained for longer.
     """
 
     def is_control(suite: Suite, main: Suite) -> bool:
@@ -144,23 +145,27 @@ def _kind(cohort: Cohort) -> str:
 
 
 def _item_limit(cohort: Cohort, cohorts: Sequence[Cohort]) -> int | None:
-    """Sets a zero-shot task apart if it was cut by a --limit that its model has outgrown, on this task or another."""
+    """Returns the number of items of a zero-shot task that was truncated by a superseded --limit; otherwise None.
+
+    A limit is superseded if, on any task, the model was evaluated both with that many items and with more. Such results
+    go into a separate suite.
+    """
     if cohort.measure != "zero-shot":
         return None
     of_model = [other for other in cohorts if (other.measure, other.model_hash) == (cohort.measure, cohort.model_hash)]
-    outgrown = set()
+    superseded_limits = set()
     for of_task in grouped(of_model, lambda other: other.task).values():
         sizes = {other.runs[0].summary["items"] for other in of_task}
-        outgrown |= sizes - {max(sizes)}
+        superseded_limits |= sizes - {max(sizes)}
     run = cohort.runs[0]
-    is_trial = run.summary["items"] in outgrown and run.info["data"].get("subset")
-    return run.summary["items"] if is_trial else None
+    is_superseded = run.summary["items"] in superseded_limits and run.info["data"].get("subset")
+    return run.summary["items"] if is_superseded else None
 
 
 def _by_settings(cohorts: Sequence[Cohort]) -> dict[tuple[tuple[str, str], ...], list[Cohort]]:
-    """Splits the cohorts by the settings that one model has several values of on one task, such as the epochs.
+    """Splits the cohorts by each setting, such as the epochs, that takes several values for one model and task.
 
-    Any other setting may differ from task to task, as a paper's learning rates do.
+    Any other setting may differ between the tasks of a suite. Papers often use one learning rate per task, for example.
     """
     settings = {cohort: _settings(cohort) for cohort in cohorts}
     varied: set[str] = set()
@@ -179,7 +184,11 @@ def _settings(cohort: Cohort) -> dict[str, object]:
 
 
 def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:
-    """A model may still have a task twice, on other data. Neither of those joins the mean of the other tasks."""
+    """Splits the cohorts into groups in which each task occurs once.
+
+    A model may have been run twice on one task, with different data. Each such cohort gets its own group, and is left
+    out of the mean over the other tasks.
+    """
     unique = []
     for of_task in grouped(cohorts, lambda cohort: (cohort.task, cohort.text)).values():
         if len(of_task) == 1:
@@ -193,7 +202,7 @@ def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:
 def _suite(cohorts: Sequence[Cohort], key: SuiteKey) -> Suite:
     first = cohorts[0]
     by_task = {cohort.subject or cohort.quantity: cohort for cohort in cohorts}
-    if first.text and len(by_task) < len(cohorts):  # only their folders tell the texts apart
+    if first.text and len(by_task) < len(cohorts):  # the corpora have the same name, and differ only in their folders
         by_task = {str(cohort.text): cohort for cohort in cohorts}
     tasks = sorted(by_task, key=GLUE_TASKS.index) if _kind(first) == GLUE else sorted(by_task)
     by_label: dict[str, dict[str, Variant]] = {}
@@ -220,7 +229,7 @@ def _suite(cohorts: Sequence[Cohort], key: SuiteKey) -> Suite:
 
 
 def _variant(parts: Mapping[str, Variant], quantity: Quantity, *, is_averaged: bool) -> SuiteVariant:
-    """A task that stands alone keeps its headline score, which its own test is about."""
+    """Collects one activation's results by task. A single-task suite uses the headline score, like the task's test."""
 
     def value(run: Run) -> float:
         return 100 * task_score(run.summary) if is_averaged and quantity == "score" else values_of(run)[quantity]
@@ -239,7 +248,10 @@ def _has_only_baseline(suite: Suite, baseline: Baseline) -> bool:
 
 
 def _have_same_data(first: Suite, second: Suite) -> bool:
-    """Only the tasks that both have count, since all runs of a model may have failed on one."""
+    """Whether the suites use the same data and metric on their shared tasks.
+
+    Other tasks are ignored, since all runs of a model may have failed on a task.
+    """
 
     def data(suite: Suite, task: str) -> tuple[str, str]:
         run = suite.parts[task].runs[0]

@@ -1,7 +1,7 @@
 """The mean over tasks and its paired difference, as pure functions of numbers.
 
-A model's fine-tunings on a task are averaged first, then its tasks. That leaves one number for each pre-training seed,
-however many fine-tuning seeds there are, and whether or not other models have the same ones.
+A model's results are averaged first over fine-tuning seeds, and then over tasks. That leaves one number per
+pre-training seed, however many fine-tuning seeds there are, and whether or not other models used the same ones.
 """
 
 from collections import Counter
@@ -42,23 +42,26 @@ def task_means(results: Results, tasks: Sequence[str]) -> dict[str, float]:
 
 
 def differences_by_seed(treatment: Results, baseline: Results, tasks: Sequence[str]) -> dict[Any, float]:
-    """Each seed's difference of the means over `tasks`. A run without a partner of the same seeds is dropped."""
+    """Returns each seed's difference of the means over `tasks`. Runs without a paired run are dropped."""
     differences = {task: pair_up(treatment.get(task, {}), baseline.get(task, {})) for task in tasks}
     return {seed: fmean(row) for seed, row in rows_by_seed(differences, tasks).items()}
 
 
 def mean_difference(treatment: Results, baseline: Results, tasks: Sequence[str]) -> Difference:
-    """Tests the `differences_by_seed`, and counts the runs that they drop."""
+    """Runs a t-test on the `differences_by_seed`, and counts the unpaired runs that were dropped."""
     difference = t_test(differences_by_seed(treatment, baseline, tasks).values())
     return replace(difference, dropped=n_unpaired(treatment, baseline, tasks))
 
 
 def n_unpaired(treatment: Results, baseline: Results, tasks: Sequence[str]) -> int:
-    """The number of runs that have no partner with the same seeds."""
+    """Returns the number of runs for which the other side has no run with the same seeds."""
     return sum(len(treatment.get(task, {}).keys() ^ baseline.get(task, {}).keys()) for task in tasks)
 
 
 def shared_draws(seeds: Iterable[tuple[int, int]]) -> set[int]:
-    """Returns the fine-tuning seeds that several pre-training seeds have. Each draws the same examples for them all."""
+    """Returns the fine-tuning seeds that are used with several pre-training seeds.
+
+    Such a seed selects the same random subset of the training examples for all of those models.
+    """
     uses = Counter(draw for _, draw in set(seeds))
     return {draw for draw, n_pairs in uses.items() if n_pairs > 1}

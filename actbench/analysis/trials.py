@@ -1,7 +1,8 @@
-"""The tests behind the advice of `actbench try`: whether a function beats its baseline, and whether that holds.
+"""The tests behind the advice of `actbench try`: whether an activation beats its baseline, and in which settings.
 
-A gain that is wholly below the margin is "better" here as everywhere, but it is no reason to change one's activation.
-tests/trial/test_advice.py simulates how often each is wrong; docs/statistics.md shows the numbers.
+A significant gain that lies entirely within the margin has the verdict "better", as in every command, but the advice
+does not recommend switching for it. tests/trial/test_advice.py simulates how often each conclusion is wrong, and
+docs/statistics.md shows the numbers.
 """
 
 from bisect import bisect_left
@@ -16,18 +17,18 @@ from actbench.analysis.statistics import MAX_SEEDS, Difference, corrected, half_
 from actbench.analysis.verdicts import SIGNIFICANT, Policy
 
 ScaleVerdict = Literal[
-    "beats",
-    "beats once scaled",
-    "leads as written",  # and is shown to lose that lead at GELU's scale
-    "leads with biases",  # which only its block has; in a small model they can gain as much as a good activation
-    "small gain",  # at both scales, but at GELU's it is within the margin
-    "weakened baseline",  # it does better against the rescaled baseline than against the one that is in use
-    "gain by scale",  # rescaled, it beats the baseline as written, but the rescaled baseline does as well
-    "level",  # within the margin, whether or not the difference is significant
+    "beats",  # better at both scales
+    "beats once scaled",  # better only when scale-matched
+    "leads as written",  # better unscaled, and the gain is shown to disappear with scale matching
+    "leads with biases",  # only its block has biases, which can gain as much as a good activation in a small model
+    "small gain",  # better at both scales, but the scale-matched gain is within the margin
+    "weakened baseline",  # it does better against the scale-matched baseline than against the unscaled one
+    "gain by scale",  # scale-matched, it beats the unscaled baseline, but so does the scale-matched baseline
+    "level",  # equivalent: within the margin, whether or not the difference is significant
     "loses",
     "undecided",
-    "disguise",
-    "other size",
+    "disguise",  # it is the baseline up to rescaling
+    "other size",  # its parameter count differs from the baseline's
     "no verdict",  # for another reason, which a difference's `caution` gives
     "too few pairs",
     "failed runs",
@@ -39,7 +40,7 @@ OverallVerdict = Literal[
     "undecided",
     "gain fades away",
     "gain somewhere",
-    "lead by scale",  # as written, and not at GELU's scale
+    "lead by scale",  # a gain when unscaled, but not when scale-matched
     "gain by scale",
     "no gain",
 ]
@@ -47,10 +48,12 @@ OverallVerdict = Literal[
 NO_PAIR, RUNS_FAILED = "no pair", "runs failed"
 VERDICTS = ("better", "level", "not shown", "worse")
 WINS: tuple[ScaleVerdict, ...] = ("beats", "beats once scaled")
-PLANNED_HALF_WIDTH = 1 / 3  # of the margin; see `seeds_to_decide`
-HOPELESS = 0.25  # nats behind at the first look; the slowest starter that we know catches up less than a third of it
-TUNING_ERROR = 0.002  # nats: about what is left of the error in the learning rates, at the vertex of their grids
-TUNING_NOISE = 0.3  # of a change's standard deviation: noisier runs locate the vertex less well. Found by simulation
+PLANNED_HALF_WIDTH = 1 / 3  # as a fraction of the margin; see `seeds_to_decide`
+HOPELESS = 0.25  # nats behind in the short runs; the slowest starter that we know recovers less than a third of this
+TUNING_ERROR = 0.002  # nats: roughly the loss error that remains after interpolating the learning rate in its grid
+# As a fraction of a change's standard deviation, since noisier runs locate the best learning rate less well. Found by
+# simulation.
+TUNING_NOISE = 0.3
 
 
 class Failures(NamedTuple):
@@ -59,82 +62,88 @@ class Failures(NamedTuple):
     label: str
     failed: int
     total: int
-    diverged: bool  # all of them
-    only_as_written: bool  # they are the activation's, and other runs show it at GELU's scale
+    diverged: bool  # whether all of the failed runs diverged
+    only_as_written: bool  # only the unscaled activation failed, and there are scale-matched runs of it
 
 
 @dataclass(frozen=True, kw_only=True)
 class Evidence:
-    """An activation's differences to the baseline in one model. Each is None where no pair of runs is finished."""
+    """An activation's differences from the baseline in one model. Each is None if no pair of runs is finished.
 
-    setting: str  # what sets this model apart in its trial, as in "with Muon"
+    `as_written` compares the two unscaled, and `at_matched_scale` compares them with both scale-matched to GELU.
+    `to_written_baseline` compares the scale-matched activation with the unscaled baseline.
+    """
+
+    setting: str  # what distinguishes this model from the trial's others, as in "with Muon"
     as_written: Difference | None
     at_matched_scale: Difference | None
-    to_written_baseline: Difference | None  # the activation at GELU's scale, minus the baseline as it is written
-    matched_by_seed: Mapping[int, float]  # the pairs of `at_matched_scale`
-    parameters_ratio: float | None = None  # its model's parameters over the baseline's
-    is_scale_tested: bool = True  # False if it or the baseline was not to be trained at GELU's scale
-    bits_per_byte: float | None = None  # that one nat per token is on its held-out text; None for files of token ids
+    to_written_baseline: Difference | None  # the scale-matched activation minus the unscaled baseline
+    matched_by_seed: Mapping[int, float]  # the paired differences behind `at_matched_scale`
+    parameters_ratio: float | None = None  # the model's parameter count divided by the baseline's
+    is_scale_tested: bool = True  # False if no scale-matched runs were planned for the activation or the baseline
+    # bits per byte per nat per token on the validation data; None for token ID files
+    bits_per_byte: float | None = None
     is_baseline: bool = False
-    is_baseline_in_disguise: bool = False  # at GELU's scale, it and the baseline are the same function
-    caveat: str = ""  # where the rule of matching does not apply
+    is_baseline_in_disguise: bool = False  # the activation equals the baseline up to rescaling
+    caveat: str = ""  # why the activation's scale could not be fully matched
     baseline_caveat: str = ""
     has_extra_biases: bool = False
     failures: tuple[Failures, ...] = ()
 
     @property
     def rests_on_survivors(self) -> bool:
-        """Whether failed runs leave no form of it to recommend. The pairs that survive are the lucky ones.
+        """Whether failed runs rule out a recommendation at either scale, since the remaining pairs are biased.
 
-        A function that diverges only as it is written can still be judged at GELU's scale.
+        An activation that diverges only when unscaled can still be judged on its scale-matched runs.
         """
         return any(not (each.diverged and each.only_as_written) for each in self.failures)
 
     @property
     def is_matched_in_full(self) -> bool:
-        """Whether the difference at GELU's scale is free of the constants that either side was written with."""
+        """Whether both sides were fully scale-matched, so that their original scales do not affect the difference."""
         return not self.caveat and not self.baseline_caveat
 
     @property
     def is_used_scaled(self) -> bool:
-        """Whether it beats the baseline only at GELU's scale, so that it should be used in that form."""
+        """Whether the activation beats the baseline only when scale-matched, and so should be used in that form."""
         return self.standing == "beats once scaled"
 
     @property
     def written_verdict(self) -> str:
-        """The verdict on the activation as it is written."""
+        """The verdict on the unscaled activation."""
         if self.is_baseline:
             return "baseline"
         return _verdict(self.as_written, has_failures=bool(self.failures))
 
     @property
     def matched_verdict(self) -> str:
-        """The verdict at GELU's scale."""
+        """The verdict on the scale-matched activation."""
         if self.is_baseline or self.is_baseline_in_disguise:
             return "level"
         return _verdict(self.at_matched_scale, has_failures=self.rests_on_survivors)
 
     @property
     def written_effect(self) -> str:
-        """`written_verdict`, but "level" for any difference within the margin. The advice follows this."""
+        """`written_verdict`, but "level" (equivalent) for any difference within the margin. The advice uses this."""
         return _effect(self.written_verdict, self.as_written)
 
     @property
     def matched_effect(self) -> str:
-        """Likewise for `matched_verdict`."""
+        """`matched_verdict`, but "level" (equivalent) for any difference within the margin."""
         return _effect(self.matched_verdict, self.at_matched_scale)
 
     @property
     def why_no_verdict(self) -> str:
-        """What makes one of its comparisons unfair; empty if nothing does."""
+        """The reason why one of the comparisons is unfair; empty if all are fair."""
         differences = filter(None, (self.as_written, self.at_matched_scale, self.to_written_baseline))
         return next((each.caution for each in differences if each.withheld == "no verdict"), "")
 
     @property
     def standing(self) -> ScaleVerdict:
-        """What the differences show together.
+        """The combined verdict of the unscaled and the scale-matched comparisons.
 
-        Rescaling can weaken a baseline, so to beat it takes two wins: at GELU's scale, and over it as it is written.
+        Scale matching can weaken a baseline. So a scale-matched activation wins only if it beats both the scale-matched
+        baseline and the unscaled baseline.
         """
         matched = self.matched_effect
         to_written = _effect(_verdict(self.to_written_baseline), self.to_written_baseline)
@@ -151,7 +160,7 @@ class Evidence:
         if matched not in VERDICTS or to_written not in VERDICTS:
             return "too few pairs"
         if self.written_effect == "better":
-            return self._standing_of_lead()
+            return self._standing_of_unscaled_gain()
         if matched == to_written == "better":
             return "beats once scaled"
         if matched == "worse":
@@ -162,8 +171,11 @@ class Evidence:
             return "gain by scale"
         return "weakened baseline" if matched == "better" or to_written == "worse" else "level"
 
-    def _standing_of_lead(self) -> ScaleVerdict:
-        """What GELU's scale makes of a function that is better as written. To blame its scale takes a verdict too."""
+    def _standing_of_unscaled_gain(self) -> ScaleVerdict:
+        """Returns the combined verdict for an activation that is better when unscaled.
+
+        The gain is attributed to scale only if the scale-matched comparison is conclusive too.
+        """
         if self.matched_effect == "better":
             return "leads with biases" if self.has_extra_biases else "beats"
         if self.matched_effect == "not shown":
@@ -174,26 +186,26 @@ class Evidence:
 
     @property
     def needs_scale_test(self) -> bool:
-        """Whether it differs from the baseline as written, and only runs at GELU's scale can tell why."""
+        """Whether the unscaled activation differs from the baseline, and scale-matched runs are needed to say why."""
         if self.is_scale_tested or self.standing in ("failed runs", "other size", "no verdict", "disguise"):
             return False
         return self.written_effect in ("better", "worse", RUNS_FAILED)
 
     @property
     def is_hopeless(self) -> bool:
-        """Whether each form of it that was trained has failed, or is too far behind for more training to help."""
+        """Whether the activation has failed, or is too far behind for longer training to help, at every scale tried."""
         if self.rests_on_survivors:
             return True
         return all(_lies_above(difference, HOPELESS) for difference in self._usable_forms)
 
     @property
     def rules_out_gain(self) -> bool:
-        """Whether no form of it that was trained can gain more than the margin. More seeds could only show a loss."""
+        """Whether a gain above the margin is ruled out at every scale tried. More seeds could only show it is worse."""
         return all(each is not None and _lies_above(each, -(each.margin or 0)) for each in self._usable_forms)
 
     @property
     def _usable_forms(self) -> list[Difference | None]:
-        """The difference to the baseline as it is written, of each form that was trained and has not diverged."""
+        """The difference from the unscaled baseline, for each scale that was trained and did not diverge."""
         forms = [] if self.failures else [self.as_written]
         if self.is_scale_tested:
             forms.append(self.to_written_baseline)
@@ -201,14 +213,14 @@ class Evidence:
 
     @property
     def is_worth_a_larger_model(self) -> bool:
-        """It is not if it loses at both scales, or if it can get no verdict."""
+        """Whether to go on to a larger model. False if the activation loses at both scales, or can get no verdict."""
         clearly_loses = self.standing == "loses" and self.written_effect in ("worse", RUNS_FAILED)
         is_unjudged = self.standing in ("failed runs", "other size", "no verdict", "leads with biases", "disguise")
         return not clearly_loses and not is_unjudged
 
     @property
     def new_seeds(self) -> int | None:
-        """How many new seeds would decide what is inconclusive; None if nothing is, or if no number would."""
+        """How many new seeds would settle an inconclusive result; None if it is conclusive, or no number would."""
         if not self.is_scale_tested:
             return seeds_to_decide(self.as_written)
         numbers = map(seeds_to_decide, (self.at_matched_scale, self.to_written_baseline))
@@ -216,12 +228,12 @@ class Evidence:
 
     @property
     def loses_by_scale(self) -> bool:
-        """Whether its interval at GELU's scale lies wholly below the one as written."""
+        """Whether the scale-matched confidence interval lies entirely below the unscaled one."""
         return lies_below(self.at_matched_scale, self.as_written)
 
 
 def lies_below(lower: Difference | None, upper: Difference | None) -> bool:
-    """Whether the first interval ends before the second begins."""
+    """Whether the confidence interval of `lower` lies entirely below that of `upper`."""
     if not (lower and lower.interval and upper and upper.interval):
         return False
     return lower.interval[1] < upper.interval[0]
@@ -243,10 +255,11 @@ def _effect(verdict: str, difference: Difference | None) -> str:
 
 
 def seeds_to_decide(difference: Difference | None) -> int | None:
-    """How many new seeds would decide a result that is inconclusive, whatever its true size; None if no number would.
+    """Returns how many new seeds would settle an inconclusive result, whatever the true effect; None if none would.
 
-    A second trial is a second chance of a false verdict, even on new seeds. So it is planned for an interval well
-    within the margin: a difference that is significant by luck is then nearly always too small to be recommended.
+    A second trial is a second chance of a false positive, even on new seeds. So the number is chosen to give a
+    confidence interval much narrower than the margin. A difference that is significant by chance is then nearly always
+    too small to be recommended.
     """
     if difference is None or difference.loss_verdict != "not shown" or not difference.sd or not difference.margin:
         return None
@@ -257,17 +270,18 @@ def seeds_to_decide(difference: Difference | None) -> int | None:
 
 
 class TrendOverSettings(NamedTuple):
-    """What becomes of a difference over settings, and in which of them it changes. No trend if that is undecided."""
+    """How a difference changes across settings, and in which settings. `trend` is None if that is inconclusive."""
 
     trend: Trend | None
     where: Sequence[str] = ()
 
 
 def course(settings: Sequence[Evidence], sizes: Sequence[int] = ()) -> TrendOverSettings:
-    """What the other settings do to the difference at GELU's scale in the first one. Each needs a verdict.
+    """Returns how the scale-matched difference in the first setting changes in the other settings.
 
-    If the settings are models of these `sizes`, the difference changes exactly if its slope over them is significant.
-    Every trend must be shown by a test: none is what remains when the runs are too noisy for the others.
+    Every setting must have a verdict. If the settings are models of the given `sizes`, the difference counts as changed
+    if and only if its slope over the sizes is significant. Each trend needs a significant test of its own, so noisy
+    runs give no trend instead of a default one.
     """
     first = settings[0]
     verdicts = {each.matched_effect for each in settings}
@@ -280,14 +294,15 @@ def course(settings: Sequence[Evidence], sizes: Sequence[int] = ()) -> TrendOver
     smaller = [setting for setting, change in changes.items() if sign * change < 0]
     if smaller:
         return TrendOverSettings("fades", smaller)
-    # A claim about every setting needs no correction: to be wrong, it must pass the test where it is untrue.
+    # A claim about every setting needs no correction (intersection-union test): a false claim must pass the test in a
+    # setting where it is untrue.
     if verdicts == {"worse"} or wins_everywhere(settings):
         return TrendOverSettings("grows", list(changes)) if changes else TrendOverSettings("holds")
     return TrendOverSettings("varies", list(changes)) if changes else TrendOverSettings(None)
 
 
 def outlook(settings: Sequence[Evidence], trend: Trend | None) -> OverallVerdict:
-    """What the settings and their `trend` mean for someone who thinks of using the activation."""
+    """Returns the overall recommendation on the activation, given its results in all settings and their `trend`."""
     if wins_everywhere(settings):
         return "smaller gain remains" if trend == "fades" else "gain everywhere"
     is_undecided = any(each.standing == "undecided" for each in settings)
@@ -310,7 +325,7 @@ def wins_everywhere(settings: Sequence[Evidence]) -> bool:
 
 
 def _verdicts_anywhere(settings: Sequence[Evidence]) -> set[str]:
-    """The verdicts that stand once they are corrected for the number of settings, each of which may be lucky."""
+    """Returns the scale-matched verdicts that remain significant after Holm's correction over the settings."""
     p_values = holm([each.at_matched_scale.holm_p if each.at_matched_scale else None for each in settings])
     verdicts = set()
     for each, p in zip(settings, p_values, strict=True):
@@ -320,7 +335,7 @@ def _verdicts_anywhere(settings: Sequence[Evidence]) -> set[str]:
 
 
 def _change_over_sizes(settings: Sequence[Evidence], sizes: Sequence[int]) -> dict[str, float]:
-    """The slope, under the name of the largest model, if it is significant."""
+    """Returns {setting of the largest model: slope over sizes} if the slope is significant, and else {}."""
     differences = {}
     for each, size in zip(settings, sizes, strict=True):
         differences[size] = {seed: (each.bits_per_byte or 1.0) * value for seed, value in each.matched_by_seed.items()}
@@ -329,10 +344,11 @@ def _change_over_sizes(settings: Sequence[Evidence], sizes: Sequence[int]) -> di
 
 
 def _changes(settings: Sequence[Evidence]) -> dict[str, float]:
-    """By how much each setting changes the first one's difference, where that is significant.
+    """Returns each setting's change in the difference relative to the first setting, if it is significant.
 
-    The settings share their seeds, so a change is paired by seed too. The changes are one family of tests.
-    Every seed inherits the error of the tuned rates, so an interval must stay clear of that too.
+    The settings share their seeds, so a change is paired by seed too. The changes are one family for Holm's correction.
+    An error in the tuned learning rates affects every seed alike, so the confidence interval must also exclude changes
+    of that size.
     """
     first, *others = settings
     tests = []

@@ -23,10 +23,10 @@ class TunedRuns(NamedTuple):
 
 
 def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns:
-    """Selects the runs to compare although their learning rates differ. If no tuning explains that, all are kept.
+    """Selects the runs to compare when learning rates were tuned. If no tuning explains a difference, all are kept.
 
-    A model that was tuned keeps each activation's runs at the learning rate that its grid chose. Another model keeps
-    its runs only if they have one learning rate, so that runs with different ones are never pooled.
+    For a tuned model, each activation's runs at the learning rate chosen by its grid are kept. An untuned model's runs
+    are kept only if they all have the same learning rate, so that different learning rates are never pooled.
     """
     grids = grouped(tuning_runs, lambda run: (_model(run), _label(run)))
     kept: list[Run] = []
@@ -64,7 +64,7 @@ def _rates(runs: Sequence[Run]) -> set[float]:
 
 
 def _chosen_rates(grid: Sequence[Run]) -> list[float]:
-    """The learning rate that a study with `interpolate_grid` trains at, and then the best of the grid."""
+    """Returns the grid's interpolated learning rate (as with `interpolate_grid`), followed by its best point."""
     losses: dict[float, float | None] = {run.recipe.optimizer.lr: None for run in grid if run.diverged}
     finite = {run.recipe.optimizer.lr: run.summary["validation_loss"] for run in grid if run.manifest}
     if not finite or len(losses | finite) < 2:
@@ -73,7 +73,7 @@ def _chosen_rates(grid: Sequence[Run]) -> list[float]:
 
 
 def _extrapolated_rates(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]:
-    """Likewise for `extrapolate_grid`, from the grids of the run's smaller models."""
+    """Extrapolates both `_chosen_rates` from the grids of the run's smaller models, as with `extrapolate_grid`."""
 
     def series(each: Run) -> tuple[str, str]:
         return _label(each), apart_from_size(flat(setup(each)["recipe"]))

@@ -41,7 +41,7 @@ class SideBySide(TypedDict):
     a: str
     b: str
     pair: bool
-    why: str  # they are or are not a pair
+    why: str  # why the runs are or are not a pair
     recipe: list[Differing]
     environment: list[Differing]
     data: DataHashes
@@ -56,10 +56,10 @@ def side_by_side(a: Run, b: Run) -> SideBySide:
     is_pair, why = _pair(a, b)
     unfinished = [f"{run.id} is not finished ({run.status})" for run in (a, b) if run.manifest is None]
     mismatched = _mismatched_validation_sets(a, b)
-    notes = [f"validation set {name} is another text in each" for name in mismatched]
+    notes = [f"validation set {name} is a different corpus in each run" for name in mismatched]
     length_a, length_b = _measured_length(a), _measured_length(b)
     if length_a and length_b and length_a != length_b:
-        notes.append(f"their losses are of sequences of {length_a} and {length_b} tokens, and so not comparable")
+        notes.append(f"their losses are on sequences of {length_a} and {length_b} tokens, and so not comparable")
     incomparable = tuple(f"validation_sets.{name}." for name in mismatched)
     results = _number_pairs(_results(a), _results(b))
     data_a, data_b = a.info["data"]["hash"], b.info["data"]["hash"]
@@ -97,7 +97,7 @@ def differing(a: Mapping[str, object], b: Mapping[str, object]) -> list[Differin
 
 
 def unshared_keys(a: Run, b: Run, chosen: Sequence[str] = ()) -> list[str]:
-    """Returns what a pair must share and these runs do not, as in "data". They may differ in the `chosen` keys."""
+    """Returns the keys, such as "data", that a pair must share but these runs do not. Ignores the `chosen` keys."""
     return [key.removeprefix("recipe.") for key in changes(setup(a, chosen), setup(b, chosen))]
 
 
@@ -114,7 +114,7 @@ def _pair(a: Run, b: Run) -> tuple[bool, str]:
         return True, "a pair: they differ in how the activation's coefficients are fine-tuned"
     what = _activation_or_attention(a, b)
     if a.recipe.budget.minutes is not None:
-        return True, f"a pair by time: they differ in {what}, and so in the steps that fit their minutes"
+        return True, f"a pair by time: they differ in {what}, and so in the steps that fit the time budget"
     return True, f"a pair: they differ in {what} alone"
 
 
@@ -127,7 +127,7 @@ def _activation_or_attention(a: Run, b: Run) -> str:
 
 
 def _why_no_pair(a: Run, b: Run) -> str:
-    """Returns "" if the runs are a pair."""
+    """Returns the reason why the runs are not a pair, or "" if they are."""
     groups = cohorts([a, b])
     if len(groups) > 1:
         return f"they also differ in {', '.join(unshared_keys(a, b))}"
@@ -146,14 +146,14 @@ def _rational_slots(run: Run) -> list[str]:
 
 
 def _mismatched_validation_sets(a: Run, b: Run) -> list[str]:
-    """Returns the names under which the two runs have different texts."""
+    """Returns the names of validation sets that refer to different corpora in the two runs."""
     sets_a = a.info["data"].get("validation_sets", {})
     sets_b = b.info["data"].get("validation_sets", {})
     return [name for name in sets_a if name in sets_b and sets_a[name]["hash"] != sets_b[name]["hash"]]
 
 
 def _measured_length(run: Run) -> int | None:
-    """Returns the tokens in each of the sequences that a finished run's loss was measured on, if it has such a loss."""
+    """Returns the sequence length at which a finished run's loss was measured; None if it has no such loss."""
     if run.manifest is None or run.measure not in ("pretrain", "evaluate"):
         return None
     return run.summary.get("length", run.recipe.batch.length)

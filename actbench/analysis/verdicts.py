@@ -1,32 +1,32 @@
-"""The one rule that turns a confidence interval into a verdict, and the words that people read for it."""
+"""The rule that turns a confidence interval into a verdict, and the wording in which verdicts are shown."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
-if TYPE_CHECKING:  # it imports scipy, which commands that only list runs do without
+if TYPE_CHECKING:  # this imports scipy, which commands that only list runs do not need
     from actbench.analysis.estimates import Interval
 
-# These are the values in JSON and CSV. People read `in_words` of them.
+# These are the values in JSON and CSV. `in_words` gives the wording that is shown to people.
 Withheld = Literal["too few seeds", "runs failed", "no verdict", "not tested"]
 Verdict = Literal["better", "worse", "lower", "higher", "level", "not shown"] | Withheld
 ClaimVerdict = Literal["refuted", "not supported", "cannot be judged", "supported"]  # the worst first
 Direction = Literal["lower", "higher"]
 
-ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5 %: 2 / 2**6 = 0.031
-MARGIN = 0.005  # nats, or 0.5 % of perplexity: the gains that persist in others' long trainings begin here
-LIMIT = "A lead may be a head start: only a comparison of two lengths shows whether it lasts."
+ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5%: 2 / 2**6 = 0.031
+MARGIN = 0.005  # nats, or 0.5% in perplexity: about the smallest gain that persists in published long runs
+LIMIT = "An early gain may fade: only a comparison of two training lengths shows whether it persists."
 SIGNIFICANT: tuple[Verdict, ...] = ("better", "worse", "lower", "higher")
 WORDS = {"level": "equivalent", "not shown": "inconclusive", "not supported": "inconclusive"}
 
 
 @dataclass(frozen=True, kw_only=True)
 class Policy:
-    """What a verdict takes. Without a `margin`, nothing is equivalent.
+    """The criteria for a verdict. Without a `margin`, no difference is judged equivalent.
 
     `better` is None for a metric that has no better direction. With `allows_unpaired`, variants that share too few
-    seeds get Welch's test.
+    seeds are compared by Welch's test.
     """
 
     margin: float | None = MARGIN
@@ -36,10 +36,11 @@ class Policy:
 
 
 def decide(interval: Interval | None, seeds: int, policy: Policy) -> Verdict:
-    """The verdict on a difference with this interval, which is already corrected for its family of tests.
+    """Returns the verdict for a confidence interval that is already corrected for multiple comparisons.
 
-    An interval that excludes zero is better or worse, however small the difference. One that includes zero and lies
-    within the margin shows equivalence, by two one-sided tests (Schuirmann 1987).
+    An interval that excludes zero gives "better" or "worse", however small the difference. An interval that includes
+    zero and lies within the margin shows equivalence ("level"), by two one-sided tests (Schuirmann 1987). Any other
+    interval is inconclusive ("not shown").
     """
     if seeds < policy.fewest_seeds:
         return "too few seeds"
@@ -60,7 +61,7 @@ def lies_within(interval: Interval | None, margin: float | None) -> bool:
 
 
 def on_claim(verdict: Verdict) -> ClaimVerdict:
-    """What a verdict means for the claim that the variant is better."""
+    """Converts a verdict on a difference into a verdict on the claim that the variant is better."""
     if verdict == "better":
         return "supported"
     if verdict == "worse":
@@ -69,7 +70,7 @@ def on_claim(verdict: Verdict) -> ClaimVerdict:
 
 
 def in_words(verdict: str, is_below_margin: bool = False) -> str:
-    """A verdict on a difference or on a claim, as people read it."""
+    """Returns the wording in which a verdict on a difference or on a claim is shown to people."""
     if is_below_margin and verdict in SIGNIFICANT:
         return f"{verdict} (by less than the margin)"
     return WORDS.get(verdict, verdict)

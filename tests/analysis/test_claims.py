@@ -60,13 +60,13 @@ def test_a_claim_that_cannot_be_judged_has_a_reason(runs, tmp_path):
     for some, claim, why in (
         (runs, {"activation": "rbf"}, "no finished run with rbf here to compare with."),
         (runs, {"task": "sst2"}, "no finished run on any task"),
-        (runs[:10], {}, "too few seeds (4 in pairs, and it takes 6)"),
+        (runs[:10], {}, "too few seeds (4 paired, 6 needed)"),
         (runs[6:], {}, "no finished run with gelu"),
         ([*runs, unfinished], {}, "none of its runs is finished"),
     ):
         text = judged(some, **claim)
         assert text.verdict == "cannot be judged" and why in text.reasons[-1]
-    assert "leaves out 1 failed or unfinished run" in text.meaning
+    assert "excludes 1 failed or unfinished run" in text.meaning
 
 
 def graph_of(runs, folder, **changes):

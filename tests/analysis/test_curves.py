@@ -139,7 +139,7 @@ def test_distances_between_layers_models_and_from_the_start(published):
     assert [m.title for m in maps] == ["All layers", *slots] and maps[3].rows == ["low/cola", "pretrained"]
     np.testing.assert_allclose(maps[0].values[0], [0, ((0.5**2 + 2**2) / 2) ** 0.5, 2**0.5], atol=1e-5)
     np.testing.assert_allclose(drift(models[:2], slots)[0].values, [[0, 2, 5], [0.5, 0, np.nan]], atol=1e-5)
-    assert "as many layers" in refusal(between_models, models, ["layers.2"])
+    assert "the same number of layers" in refusal(between_models, models, ["layers.2"])
 
 
 def test_the_table_of_shapes_has_every_layer_and_the_drift_of_learnable_ones(tmp_path):
@@ -221,4 +221,4 @@ def test_a_curve_has_the_buffers_that_training_has_left(tiny_recipe, write, tmp_
     child = slot_curves(really_finetuned(run, run.folder.parent, keep_weights=True))[0]
     np.testing.assert_allclose([child.initial, child.final], [4 * relu, 7 * relu], atol=1e-5)
     (run.folder / "model.safetensors").unlink()
-    assert "are not here" in refusal(slot_curves, run)
+    assert "are missing" in refusal(slot_curves, run)

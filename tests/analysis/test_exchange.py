@@ -77,12 +77,18 @@ def test_it_pays_is_rarely_wrong(truth):
 @pytest.mark.parametrize(
     ("figures", "words"),
     [
-        ((1.22, 1.15, 1.3), "22 % [15, 30] more tokens here: it pays if a step is less than 15 % slower, and breaks"),
-        ((1.45, 1.31, None), "at least 31 % more tokens here: it pays if a step is less than 31 % slower."),
-        ((0.88, 0.84, 0.92), "12 % [8, 16] fewer tokens here: it pays only if a step takes at least 8 % less time."),
-        ((None, None, 2 / 3), "at least 33 % fewer tokens"),
-        ((1.02, 0.996, 1.06), "between 0.4 % fewer and 6 % more tokens here."),
-        ((1.2, 0.9, None), "has no worth in tokens that these runs can tell"),
+        (
+            (1.22, 1.15, 1.3),
+            "22% more tokens (95% CI 15% to 30%). Here it saves time if a step is less than 15% slower, and breaks",
+        ),
+        ((1.45, 1.31, None), "at least 31% more tokens. Here it saves time if a step is less than 31% slower."),
+        (
+            (0.88, 0.84, 0.92),
+            "12% fewer tokens (95% CI 8% to 16%). Here it saves time only if a step takes at least 8% less time.",
+        ),
+        ((None, None, 2 / 3), "at least 33% fewer tokens"),
+        ((1.02, 0.996, 1.06), "between 0.4% fewer and 6% more tokens (95% CI)."),
+        ((1.2, 0.9, None), "has no equivalent in training tokens that these runs can estimate"),
     ],
 )
 def test_the_sentence_takes_the_cautious_end_for_its_advice(figures, words):

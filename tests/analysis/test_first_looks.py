@@ -28,29 +28,34 @@ def notes_on(root, early, late, seeds=6, early_steps=5, early_layers=1):
     for name, steps, layers, gain in (("short", early_steps, early_layers, early), ("long", 10, 1, late)):
         losses = {"gelu": [5.0] * seeds, "raf": [5 + gain + noise / 10 for noise in fake_runs.NOISE[:seeds]]}
         runs += fake_runs.over_seeds(root, losses, name=name, layers=layers, steps=steps)
-    family = compare_runs(runs, "gelu")
-    add_first_looks(family, {"long": "short"})
-    return " ".join(length_notes(family.all))
+    results = compare_runs(runs, "gelu")
+    add_first_looks(results, {"long": "short"})
+    return " ".join(length_notes(results.all))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("early", "late", "seeds", "words"),
     [
-        (-0.04, -0.01, 6, r"by 0.040 nats after 5 steps. After 10 steps, 25 % \[23, 27\] of that lead is left"),
-        (-0.04, 0.01, 6, "none of that lead is left: −25 %"),
-        (-0.04, 0.0003, 6, r"that lead is at −1 % \[−\d, \d\] of its size"),  # some of it may be left
-        (-0.04, -0.08, 6, "that lead is at 200 %"),
+        (
+            -0.04,
+            -0.01,
+            6,
+            r"0.040 nats over gelu after 5 steps. After 10 steps, 25% of that gain remains \(95% CI 23% to 27%\)",
+        ),
+        (-0.04, 0.01, 6, r"none of that gain remains \(−25%"),
+        (-0.04, 0.0003, 6, r"the gain is −1% of its early size \(95% CI −\d% to \d%\)"),  # some may remain
+        (-0.04, -0.08, 6, "the gain is 200%"),
         (0.04, -0.01, 6, r"raf minus gelu is \+0.040 .* after 5 steps, and −0.010 .* after 10 steps"),
-        (-0.04, -0.01, 3, "raf minus gelu is −0.040"),  # too few seeds for a sure lead
+        (-0.04, -0.01, 3, "raf minus gelu is −0.040"),  # too few seeds for a significant gain
     ],
 )
 def test_only_a_sure_early_lead_has_a_share_that_is_left(tmp_path, early, late, seeds, words):
     notes = notes_on(tmp_path, early, late, seeds)
-    assert re.search(words, notes) and "may be a head start" not in notes
+    assert re.search(words, notes) and "An early gain may fade" not in notes
 
 
 @pytest.mark.parametrize("other", [{"early_steps": 15}, {"early_layers": 2}])
 def test_a_longer_training_or_another_model_is_no_first_look(tmp_path, other):
     notes = notes_on(tmp_path, -0.04, -0.01, **other)
-    assert "may be a head start" in notes and "is left" not in notes
+    assert "An early gain may fade" in notes and "that gain remains" not in notes

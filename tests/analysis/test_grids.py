@@ -77,12 +77,12 @@ def test_the_report_names_the_points_and_the_chosen_one(tune, tmp_path):
     runs = [tune("gelu", 0.6, lr=1e-3), tune("raf", 0.7, lr=1e-4, activation_lr=1e-3)]
     assert "as given for each activation" in finetuning_table(compare_runs(runs, "gelu", AXES)).notes[0]
     runs += [tune("gelu", 0.5, lr=1e-4), *(tune("raf", 0.6, lr=lr, activation_lr=1e-2) for lr in (1e-4, 1e-3))]
-    family = compare_runs(runs, "gelu", AXES)
-    gelu, raf = grid_table(family).rows
+    results = compare_runs(runs, "gelu", AXES)
+    gelu, raf = grid_table(results).rows
     assert gelu.cells[2:] == ("gelu", "2", "lr=0.001 (1)", "60.00")
     assert raf.cells[2:] == ("raf", "3", "lr=0.0001 activation_lr=0.001 (1)", "70.00")
-    assert "chosen on the selection set" in finetuning_table(family).notes[0]
-    assert "gelu among 2 points of a grid, and those of raf among 3" in "\n".join(caveats(runs, "gelu", AXES))
+    assert "chosen on the selection set" in finetuning_table(results).notes[0]
+    assert "gelu was tuned over 2 grid points and raf over 3" in "\n".join(caveats(runs, "gelu", AXES))
     assert {row.values["baseline_run"] for row in runs_table(runs, "gelu", AXES).rows} == {runs[0].id}
     printed = command("runs", "test", "--runs", tmp_path, "--json", "--grid", "lr,activation_lr").stdout
     assert any("chosen on the selection set" in table["title"] for table in json.loads(printed)["tables"])

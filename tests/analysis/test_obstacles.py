@@ -61,8 +61,8 @@ def runs(tmp_path):
 
 def verdicts(runs, **options):
     """On the loss, the two tasks and their mean."""
-    family = compare_runs(runs, "gelu", **options)
-    return [each.finding.verdict for each in family.all + family.means if each.finding]
+    comparison_set = compare_runs(runs, "gelu", **options)
+    return [each.finding.verdict for each in comparison_set.all + comparison_set.means if each.finding]
 
 
 @pytest.mark.parametrize("activation", ["gelu", "raf"])

@@ -93,9 +93,9 @@ def runs(tmp_path_factory):
 
 
 def test_models_are_ordered_by_size_and_form_one_trend(runs):
-    family = compare_runs(runs[::-1], "gelu")
-    assert [cohort.name for cohort in family.cohorts] == list(SIZES)
-    (trend,) = size_trends(family.all[::-1])
+    comparison_set = compare_runs(runs[::-1], "gelu")
+    assert [cohort.name for cohort in comparison_set.cohorts] == list(SIZES)
+    (trend,) = size_trends(comparison_set.all[::-1])
     assert (trend.variant, trend.against, trend.unit) == ("raf", "gelu", "nats")
     assert [point.parameters for point in trend.points] == list(SIZES.values())
     assert (trend.slope.estimate.mean, trend.slope.verdict) == (pytest.approx(SLOPE), "higher")

@@ -113,6 +113,6 @@ def test_the_command_needs_a_pair_and_writes_figure_table_and_json(tmp_path, gel
 
 def test_a_crossing_is_named_as_such_and_only_scripts_get_it_in_seconds(tmp_path, gelu):
     table = speedup_table(speedups([*gelu, run_with(tmp_path, "raf", 0, 1.5)], "gelu"))
-    assert table.title.startswith("Crossing of curves") and "seconds" not in table.to_markdown()
+    assert table.title.startswith("Crossing of loss curves") and "seconds" not in table.to_markdown()
     assert [row["spent"] for row in table.to_json()["rows"]] == ["tokens", "seconds", "flops"]
     assert ",seconds," in table.to_csv()

@@ -90,7 +90,7 @@ def test_finetunings_are_averaged_and_only_seeds_with_all_tasks_count(tmp_path):
     assert table.rows[1].cells[5:] == ("68.50", "+3.00", "1.00")
     assert table.rows[1].values["mean_difference"]["interval_95"] == pytest.approx((-9.71, 15.71), abs=0.01)
     assert "mean_difference.value" in table.to_csv()
-    assert "without a seed that was run on all tasks: bert-nano silu." in table.notes[-1]
+    assert "because no seed was run on all tasks: bert-nano silu." in table.notes[-1]
     assert all(result.baseline is None for result in over_tasks(compare_runs(runs, "silu").finetuning))
 
 
@@ -101,10 +101,10 @@ def test_the_mean_over_tasks_names_a_partner_with_another_attention(tmp_path):
         parent = fake_runs.pretrain(tmp_path, activation, recipe={"model": {**model, "attention": attention}})
         for task in ("cola", "rte"):
             runs += [fake_runs.finetune(tmp_path, parent, task, seed, score=score) for seed in (0, 1)]
-    family = compare_runs(runs, "gelu")
-    cells = tasks_table(family).rows[-1].cells
+    comparison_set = compare_runs(runs, "gelu")
+    cells = tasks_table(comparison_set).rows[-1].cells
     assert (cells[1], cells[-2]) == ("raf (based attention) − gelu (based attention)", "+10.00")
-    cells = one_pretraining_table(family).rows[-1].cells
+    cells = one_pretraining_table(comparison_set).rows[-1].cells
     assert cells[1:4] == ("mean of 2", "raf (based attention)", "gelu (based attention)")
 
 

@@ -1,1 +1,1 @@
-"""From the functions that runs have learned to formulas with constants."""
+"""Approximates learned activation functions by closed-form formulas with fixed constants."""

@@ -1,4 +1,4 @@
-"""The function that each layer of a run has learned, with the inputs that it gets."""
+"""The function that each layer of a run has learned, with a sample of the layer's inputs."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ from actbench.config.placement import LAYER, short_name
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
 
-POINTS = 1024  # quantiles of a layer's inputs. They crowd where the inputs do, which weights every fit and error.
+POINTS = 1024  # quantiles of a layer's inputs, so that fits and errors are weighted by the input density
 
 
 @dataclass(frozen=True)
@@ -27,12 +27,12 @@ class Learned:
 
     @cached_property
     def x(self) -> Tensor:
-        """The quantiles (POINTS,) of its inputs, in fp64."""
+        """The quantiles (POINTS,) of the layer's inputs, in fp64."""
         return torch.from_numpy(np.quantile(self.rows.double().numpy(), (np.arange(POINTS) + 0.5) / POINTS))
 
     @torch.no_grad()
     def at(self, x: Tensor) -> Tensor:
-        """Its values as a function of one number: at the rows' mean norms, and averaged over channels."""
+        """Evaluates the activation as a scalar function: at the mean norms of `rows`, and averaged over channels."""
         return curve(self.module, x.float(), self.rows).double()
 
 
@@ -44,7 +44,7 @@ def learned_functions(runs: Sequence[Run]) -> list[list[Learned]]:
         hint = "give runs of one activation"
         raise BadInput(Problem(f"the runs have different activations: {', '.join(sorted(names))}", hint=hint))
     if len({layer.module.gated for layers in by_run for layer in layers}) > 1:
-        raise BadInput("some layers are gated and others are not, so no one function stands for all")
+        raise BadInput("some layers are gated and others are not, so no single function can represent them all")
     return by_run
 
 
@@ -61,11 +61,11 @@ def _of_run(run: Run) -> list[Learned]:
             rows = torch.from_numpy(samples[slot["name"]])
             layers.append(Learned(slot["name"], rebuild(run, slot, slot["final"]), rows))
     if not layers:
-        hint = "the fit is weighted by them; an archive may have left activation_inputs.safetensors out"
+        hint = "they weight the fit; an exported archive may omit activation_inputs.safetensors"
         raise BadInput(Problem("the run kept no sample of its layers' inputs", run.id, hint=hint))
     if any(layer.module.gated and not _is_linear_in_value(layer) for layer in layers):
         raise BadInput(
-            Problem("its gate is not of the form f(gate) * value, so no function of one number stands for it", run.id)
+            Problem("its gate is not of the form f(gate) * value, so no scalar function can represent it", run.id)
         )
     return layers
 
@@ -78,9 +78,10 @@ def _is_linear_in_value(layer: Learned) -> bool:
 
 
 def disagreement(by_run: Sequence[Sequence[Learned]]) -> dict[str, float] | None:
-    """For each layer, how far a run's function is from the runs' mean: a `relative_error`, on the inputs of all runs.
+    """Returns, for each layer, how much the runs' functions deviate from their mean function.
 
-    None for a single run, and for runs with different layers.
+    The deviation is a `relative_error`, on the inputs of all runs. Returns None for a single run, and for runs with
+    different layers.
     """
     if len(by_run) < 2 or len({tuple(layer.slot for layer in layers) for layers in by_run}) > 1:
         return None

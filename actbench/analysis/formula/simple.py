@@ -1,4 +1,4 @@
-"""Fits one plain function with four constants to the learned functions of all layers and runs."""
+"""Fits one simple function with four constants to the learned functions of all layers and runs."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from torch.nn import functional as F
 from actbench.activations.distance import relative_error
 from actbench.analysis.formula.learned import Learned
 
-# Each family is written once, as the code that the user gets. In all of them, b moves the input or bends one side.
+# Each template is both fitted and given to the user as code. In all of them, b shifts the input or bends one side.
 FAMILIES = {
     "shifted GELU": "{a} * F.gelu({c} * x + {b}) + {d}",
     "shifted SiLU": "{a} * F.silu({c} * x + {b}) + {d}",
@@ -23,41 +23,41 @@ FAMILIES = {
     "cubic": "x * (x * ({b} * x + {a}) + {c}) + {d}",
 }
 CONSTANTS = "abcd"
-STARTS = [(1.0, b, c, 0.0) for b in (-1.0, 0.0, 1.0) for c in (1.0, -1.0)]  # a shift has local minima
+STARTS = [(1.0, b, c, 0.0) for b in (-1.0, 0.0, 1.0) for c in (1.0, -1.0)]  # several starts, since b has local minima
 # Without a limit, a GELU imitates a parabola by constants in the thousands that nearly cancel, and cannot be rounded.
 MAX_CONSTANT = 10.0
-DIGITS = 3  # significant ones; the seeds agree on fewer
+DIGITS = 3  # significant digits; the seeds agree on fewer
 
 
 @dataclass(frozen=True)
 class Formula:
-    """A family's best fit, as an expression in x. `error` is its `relative_error`, with the constants as written."""
+    """The best fit of one template, as an expression in x. `error` is its `relative_error` with rounded constants."""
 
     family: str
     expression: str
     error: float
 
     def at(self, x: Tensor) -> Tensor:
-        """Its values."""
+        """Evaluates the formula at `x`."""
         return evaluate(self.expression, x=x)
 
 
 def evaluate(expression: str, **names: Any) -> Tensor:
-    """The value of an expression that this package has written."""
+    """Evaluates an expression that this package generated. It uses `eval`, so never pass it a user's text."""
     value: Tensor = eval(expression, {"F": F, "torch": torch}, names)
     return value
 
 
 def fit_families(layers: Sequence[Learned]) -> list[Formula]:
-    """Each family's least-squares fit to all the layers on their own inputs, the best first."""
+    """Fits each template by least squares to all layers, each on its own inputs. The best fit comes first."""
     inputs = [layer.x for layer in layers]
     x = torch.cat(inputs)
     y = torch.cat([layer.at(points) for layer, points in zip(layers, inputs, strict=True)])
     formulas = []
-    for family, template in FAMILIES.items():
+    for form, template in FAMILIES.items():
         constants = (f"{value:.{DIGITS}g}" for value in _best_constants(template, x, y))
         expression = template.format(**dict(zip(CONSTANTS, constants, strict=True))).replace("+ -", "- ")
-        formulas.append(Formula(family, expression, relative_error(evaluate(expression, x=x), y)))
+        formulas.append(Formula(form, expression, relative_error(evaluate(expression, x=x), y)))
     return sorted(formulas, key=lambda formula: formula.error)
 
 
