@@ -1,4 +1,4 @@
-"""Turns logged runs into observations, and asks the analysis how each variant differs from the baseline."""
+"""Turns logged runs into observations, and tests how each variant differs from the baseline."""
 
 import math
 from collections.abc import Sequence
@@ -13,14 +13,14 @@ from actbench.errors import BadInput, Problem
 from actbench.verdict.runs import LoggedRun
 from actbench.verdict.screening import counted
 
-FEWEST_SEEDS = 2  # large runs are few
+FEWEST_SEEDS = 2  # lower than in other commands, because large runs rarely have many seeds
 LOWER = {"loss", "bpb", "bpc", "nll", "ppl", "perplexity", "error", "wer", "mse", "mae", "time", "runtime", "seconds"}
 HIGHER = {"acc", "accuracy", "f1", "score", "core", "hellaswag", "bleu", "auc", "reward", "correlation", "match"}
 
 
 @dataclass(frozen=True)
 class LogComparison:
-    """A finding with the runs that its test has used. A side has none if all of its runs have failed."""
+    """A finding with the runs that its test used. A side's list is empty if all of its runs failed."""
 
     model: str
     finding: Finding
@@ -33,7 +33,7 @@ class LogComparison:
 
     @property
     def time_ratio(self) -> float | None:
-        """The variant's mean training time over the baseline's, if every run has one."""
+        """The variant's mean training time divided by the baseline's; None unless every run has a time."""
         times = [run.seconds or 0 for run in self.runs]
         baseline_times = [run.seconds or 0 for run in self.baseline_runs]
         if not all(0 < seconds < math.inf for seconds in times + baseline_times):
@@ -42,24 +42,27 @@ class LogComparison:
 
 
 def metric_named(name: str, better: Direction | None) -> Metric:
-    """Raises BadInput unless `better` or the name tells which values are better."""
+    """Returns the metric, and infers from its name which direction is better unless `better` is given.
+
+    Raises BadInput if the name does not determine the direction.
+    """
     words = set(name.split("_"))
     if better is None:
         if bool(words & LOWER) == bool(words & HIGHER):
             hint = "add --better higher or --better lower"
-            raise BadInput(Problem(f"is more of {name} better, or less?", hint=hint))
+            raise BadInput(Problem(f"is a higher or a lower {name} better?", hint=hint))
         better = "lower" if words & LOWER else "higher"
     is_in_nats = better == "lower" and bool(words & {"loss", "nll"})
     return Metric(name, better, "nats" if is_in_nats else "")
 
 
 def seed_of(run: LoggedRun) -> str:
-    """A run whose seed is unknown counts as a seed of its own."""
+    """Returns the run's seed. If that is unknown, the run's source serves as a unique seed."""
     return run.seed or run.source
 
 
 def compare_logged(runs: Sequence[LoggedRun], baseline: str, metric: Metric, margin: float) -> list[LogComparison]:
-    """Compares the variants of each model with its baseline. A run that no test can use gets a fault."""
+    """Compares each model's variants with its baseline. Sets `fault` on every run that no test can use."""
     observed = [run for run in runs if run.failure or not run.fault]
     sides = grouped(observed, lambda run: (run.model, run.variant))
     questions = []
@@ -72,7 +75,7 @@ def compare_logged(runs: Sequence[LoggedRun], baseline: str, metric: Metric, mar
         model, variant = str(finding.question.setup), finding.question.variant
         used = (_used(sides[model, name], finding) for name in (variant, baseline))
         comparisons.append(LogComparison(model, finding, *used))
-    _name_unused(counted(runs), [each for each in comparisons if each.has_results], baseline)
+    _mark_unused(counted(runs), [each for each in comparisons if each.has_results], baseline)
     return comparisons
 
 
@@ -93,11 +96,11 @@ def _used(runs: Sequence[LoggedRun], finding: Finding) -> list[LoggedRun]:
     return [run for run in counted(runs) if not finding.by_seed or run.seed in finding.by_seed]
 
 
-def _name_unused(runs: Sequence[LoggedRun], comparisons: Sequence[LogComparison], baseline: str) -> None:
+def _mark_unused(runs: Sequence[LoggedRun], comparisons: Sequence[LogComparison], baseline: str) -> None:
     used = {run.source for each in comparisons for run in each.runs + each.baseline_runs}
     models = {each.model for each in comparisons}
     for run in runs:
         if run.model in models and run.source not in used:
-            run.fault = "it has no partner with the same seed"
+            run.fault = "it has no paired run with the same seed"
         elif run.model and run.model not in models:
             run.fault = f"{run.model} does not have both {baseline} and another variant"

@@ -1,4 +1,4 @@
-"""Follows a log's entries in their order, and keeps the last validation of each run."""
+"""Reads a log's entries in order, splits them into runs, and keeps the last validation of each run."""
 
 import math
 from collections import deque
@@ -7,13 +7,13 @@ from statistics import median
 from actbench.verdict.names import TIMES, TRAINING_LOSSES, TRAINING_TIMES, first_of, name_of
 from actbench.verdict.runs import Entry, LoggedRun
 
-TIMED_STEPS = 1000  # the last steps, whose median stands in for a total time that is not logged
+TIMED_STEPS = 1000  # if no total time is logged, it is estimated from the median time of this many last steps
 
 
 class Log:
-    """The runs in a log so far. Some scripts log all seeds to one file.
+    """The runs found in a log so far. There can be several, since some scripts log all seeds to one file.
 
-    A step or an epoch is only a label: it shows where a new run begins, and how far each one came.
+    Steps and epochs are used only as labels, to detect where a new run begins and how far each run got.
     """
 
     def __init__(self, source: str, variant: str, metric: str):
@@ -26,14 +26,14 @@ class Log:
         self.seconds: float | None = None
         self.step_times: deque[float] = deque(maxlen=TIMED_STEPS)
         self.has_steps_per_epoch = False
-        self.has_own_name = False  # of the metric, beside a step
+        self.has_own_name = False  # whether the metric's exact name has appeared in an entry with a step
         self.stopped_at: tuple[int | None, float | None] | None = None  # the step and the epoch
-        self.extremes = (math.inf, -math.inf)  # of the current run's values
-        self.curve = 0  # a hash of those values
+        self.extremes = (math.inf, -math.inf)  # the minimum and maximum of the current run's values
+        self.curve = 0  # a hash of the current run's values
         self.history = 0  # a hash of all entries that have a step
 
     def add(self, entry: Entry) -> None:
-        """Takes the log's next entry."""
+        """Processes the log's next entry."""
         self._advance(entry)
         name = name_of(self.metric, entry.numbers)
         if name and self._is_validation(entry, name):
@@ -59,22 +59,23 @@ class Log:
         if "step" in entry.numbers:
             self.has_own_name |= name == self.metric
             if self.has_own_name and name != self.metric and "final" not in name:
-                return False  # a log with curves of both val_loss and eval_loss means two things
-        # A process that is killed while it writes 3.2871 may leave 3.2. The value before shows how long they are.
+                return False  # if a log has curves of both val_loss and eval_loss, they are different metrics
+        # A process that is killed while writing 3.2871 may leave 3.2. The previous value shows how many decimals to
+        # expect.
         if self.runs and entry.short_end == entry.numbers[name]:
             return round(self.runs[-1].value, 2) == self.runs[-1].value
         return True
 
     def _measure(self, entry: Entry, name: str) -> None:
         value = entry.numbers[name]
-        if self.runs and self._counts_steps_anew(self.runs[-1]):
+        if self.runs and self._restarts_steps_each_epoch(self.runs[-1]):
             self.has_steps_per_epoch = True
             self.step = self.runs[-1].first_step = self.runs[-1].planned_steps = None
         if not self.runs or self._starts_after(self.runs[-1]):
             self.runs.append(LoggedRun(self.source, self.variant, seed=self.seed))
             self.extremes, self.curve = (value, value), 0
         elif self._since(self.runs[-1].step, self.runs[-1].epoch) < 0 and value in self.extremes:
-            return  # a summary recalls the best checkpoint
+            return  # this is a final summary that repeats the best checkpoint's value
         run = self.runs[-1]
         if run.first_step is None and run.first_epoch is None:
             run.first_step, run.first_epoch = self.step, self.epoch
@@ -97,7 +98,7 @@ class Log:
             run.fingerprint = hash((self.curve, self.history, run.seed))
 
     def _follow(self, run: LoggedRun, entry: Entry, is_measured: bool) -> None:
-        """Notes what the log says about a run from its last validation on."""
+        """Records what the log says about a run at or after its last validation."""
         numbers = entry.numbers
         if self._since(run.step, run.epoch) < 0:  # the next run has begun
             return
@@ -117,18 +118,18 @@ class Log:
                 run.later_metric = name
 
     def _since(self, step: int | None, epoch: float | None) -> float:
-        """The steps, or else the epochs, since an earlier label. It is NaN if the labels do not tell."""
+        """Returns the steps, or else the epochs, since an earlier label; NaN if the labels have no unit in common."""
         if self.step is not None and step is not None:
             return self.step - step
         if self.epoch is not None and epoch is not None:
             return self.epoch - epoch
         return math.nan
 
-    def _counts_steps_anew(self, run: LoggedRun) -> bool:
+    def _restarts_steps_each_epoch(self, run: LoggedRun) -> bool:
         return self._since(None, run.epoch) >= 1 and self._since(run.first_step, None) <= 0
 
     def _starts_after(self, run: LoggedRun) -> bool:
-        """Whether a new run has begun. One that is resumed goes back too, but not to its start."""
+        """Whether a new run has begun. A resumed run also goes back in steps, but not to its first validation."""
         if self._since(run.first_step, run.first_epoch) > 0:
             return False
         has_new_seed = run.seed is not None and self.seed != run.seed

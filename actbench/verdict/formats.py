@@ -21,8 +21,8 @@ from actbench.verdict.names import (
 from actbench.verdict.runs import Entry, parse_count, parse_number
 from actbench.verdict.text import MAX_LINE, NUMBER, text_entries
 
-SPLIT_KEYS = ("split", "mode", "phase", "stage", "event", "type")  # whose value may be "val"
-MAX_WAITING = 100  # entries of JSON that are held until their object ends
+SPLIT_KEYS = ("split", "mode", "phase", "stage", "event", "type")  # keys whose value may name a split
+MAX_WAITING = 100  # the maximum number of JSON entries that are buffered until their object ends
 AMBIGUOUS = re.compile(r"[-\N{MINUS SIGN}]?[1-9]\d{0,2}[.,]\d{3}")  # 1,012 is 1012 in English and 1.012 in German
 
 _JSON_TOKEN = re.compile(
@@ -40,17 +40,18 @@ def read_entries(path: Path) -> Iterator[Entry]:
 
 
 def format_of(path: Path) -> str:
-    """How a log is read, whether or not it is compressed."""
+    """Returns the log's format, judging by its suffixes and ignoring compression."""
     suffixes = {suffix.lower() for suffix in path.suffixes}
     if suffixes & {".json", ".jsonl"}:
-        return "jsonl" if ".jsonl" in suffixes else "json"  # beside a log.jsonl, a best.json is no later part of it
+        # separate formats, so that best.json is not taken for a continuation of log.jsonl
+        return "jsonl" if ".jsonl" in suffixes else "json"
     if suffixes & {".csv", ".tsv"}:
         return "table"
     return "events" if ".tfevents" in suffixes else "text"
 
 
 def read_cells(path: Path) -> Iterator[tuple[str, list[tuple[str, str]]]]:
-    """Yields the place of each of a table's rows, and its cells with their headings, which may repeat.
+    """Yields each row's location, and its (heading, cell) pairs. Headings may repeat.
 
     Raises BadInput for a row with too many or too few cells.
     """
@@ -69,7 +70,10 @@ def ambiguous_number(cell: str, where: str) -> BadInput:
 
 
 def _entry(numbers: dict[str, float], where: object, marks: Iterable[str]) -> Entry:
-    """An entry whose step is called so. If one of the marks names a split, its numbers get that name too."""
+    """Builds an entry with its step under the key "step".
+
+    If one of the `marks` names a split, each number is also stored under a name with that split as its prefix.
+    """
     if step := first_of(STEPS, numbers):
         numbers["step"] = numbers[step]
     for mark in map(str.lower, marks):
@@ -80,7 +84,7 @@ def _entry(numbers: dict[str, float], where: object, marks: Iterable[str]) -> En
 
 
 def _table_entries(path: Path) -> Iterator[Entry]:
-    """Lightning's metrics.csv has a row for each step, whose cells are empty for what was not measured."""
+    """Yields an entry per row. Lightning's metrics.csv has a row per step, with empty cells for unmeasured values."""
     for where, row in read_cells(path):
         cells = {canonical(heading): cell for heading, cell in row}
         if is_aggregate_row(cells.get("seed", ""), ""):
@@ -104,9 +108,11 @@ def _table_entries(path: Path) -> Iterator[Entry]:
 
 
 def _json_entries(path: Path) -> Iterator[Entry]:
-    """Yields the numbers between two braces. A JSON parser would hold the Trainer's whole history in memory.
+    """Yields an entry for the numbers between each two braces.
 
-    A nested object cuts the one around it into parts. These wait for its end, since its step may come last.
+    The file is streamed, because a JSON parser would hold the Trainer's whole history in memory. A nested object splits
+    its enclosing object into parts. The parts are buffered until the enclosing object ends, since its step may come
+    last.
     """
     waiting: list[tuple[dict[str, float], list[str]]] = []
     parts_by_depth: list[list[dict[str, float]]] = [[]]
@@ -129,7 +135,7 @@ def _json_entries(path: Path) -> Iterator[Entry]:
 
 
 def _json_parts(path: Path) -> Iterator[tuple[dict[str, float], list[str], str]]:
-    """Yields each brace, after the numbers and the marks that have come since the one before."""
+    """Yields (numbers, marks, brace) for each brace, with the numbers and marks found since the previous brace."""
     numbers: dict[str, float] = {}
     marks: list[str] = []
     rest = ""
@@ -154,10 +160,10 @@ def _event_entries(path: Path) -> Iterator[Entry]:
         from tensorboard.backend.event_processing.event_file_loader import LegacyEventFileLoader
         from tensorboard.util.tensor_util import make_ndarray
     except ImportError:
-        message = "TensorBoard's event files are read with its library, which is not installed"
+        message = "reading TensorBoard event files needs the tensorboard package, which is not installed"
         hint = "install actbench with its extra [tensorboard], or: pip install tensorboard"
         raise BadInput(Problem(message, str(path), hint=hint)) from None
-    with open_bytes(path):  # names a file that cannot be read
+    with open_bytes(path):  # raises a clear error if the file cannot be read
         pass
     marks = [canonical(path.parent.name).removeprefix("loss_")]  # Keras and add_scalars have a folder for each split
     numbers: dict[str, float] = {}

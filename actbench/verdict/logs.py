@@ -1,4 +1,4 @@
-"""Finds the logs in each variant's folder, and tells runs from their earlier parts and from side files."""
+"""Finds the logs in each variant's folder, and separates runs from superseded partial logs and auxiliary files."""
 
 import math
 import os
@@ -30,19 +30,19 @@ from actbench.verdict.runs import SUMS_UP, TIME_BUDGET, LoggedRun
 from actbench.verdict.variants import Variants
 
 TRAINER_STATE = "trainer_state.json"
-FINAL_RESULTS = ("eval_results.json", "all_results.json")  # of the Trainer's evaluation after the training
+FINAL_RESULTS = ("eval_results.json", "all_results.json")  # written by the Trainer's final evaluation
 COPIES_OF_HISTORY = ("runs", "wandb", "last-checkpoint")  # folders beside the Trainer's state
-ROUNDING = 5.1e-5  # of a value that is printed with four decimals
-FINE_DIGIT = 50  # values that differ by this many units of their last digit seldom hit their mean by chance
-PROGRESS_EVERY = 250_000  # entries of one log, which take a few seconds to read
-KEPT_NAMES = 25 * MAX_NAMES  # for a hint; a model's samples would add names without end
+ROUNDING = 5.1e-5  # the rounding error of a value that is printed with four decimals
+FINE_DIGIT = 50  # if values span this many units of their last digit, another rarely equals their mean by chance
+PROGRESS_EVERY = 250_000  # log entries between progress messages; this many take a few seconds to read
+KEPT_NAMES = 25 * MAX_NAMES  # metric names kept for a hint; limited, since generated text can add any number
 
 _LOG_NAME = re.compile(r"([^.]+|.*\.(txt|log|out|err|jsonl?|csv|tsv|o?\d+|tfevents.*))(\.gz|\.zst)?", re.IGNORECASE)
 
 
 @dataclass
 class _Record:
-    """What one file holds of one run."""
+    """The part of one run that one file contains."""
 
     path: Path
     run: LoggedRun
@@ -52,7 +52,7 @@ class _Record:
 
     @property
     def owner(self) -> object:
-        """What the files of one run share: the seed, or else a subfolder."""
+        """A key that the files of one run share: the seed, or else the subfolder."""
         return self.run.seed or self.subfolder or self.run.source
 
     @property
@@ -62,12 +62,12 @@ class _Record:
 
 
 def read_folders(variants: Variants, metrics: Sequence[str]) -> tuple[str, list[LoggedRun]]:
-    """Returns the first of the metrics that is logged, and all runs and side files. Raises BadInput if none is."""
+    """Returns the first of `metrics` that is logged, and all runs and auxiliary files. Raises BadInput if none is."""
     logs = {variant: _logs_of(places) for variant, places in variants.items()}
     names: set[str] = set()
     errors: list[BadInput] = []
     for metric in metrics:
-        if metric != metrics[0] and not name_of(metric, names):  # the first pass has not seen it
+        if metric != metrics[0] and not name_of(metric, names):  # the first pass over the logs did not find this metric
             continue
         runs: list[LoggedRun] = []
         for variant, of_variant in logs.items():
@@ -86,7 +86,7 @@ def read_folders(variants: Variants, metrics: Sequence[str]) -> tuple[str, list[
 
 
 def _logs_of(places: Sequence[Path]) -> list[tuple[Path, list[Path]]]:
-    """The files of each log, and the variant's folder. A seed counts only in the part of a path below that."""
+    """Returns (variant folder, files) for each log. Only the path below that folder is searched for a seed."""
     if len(places) == 1:
         return [(places[0], paths) for paths in _find_logs(places[0])]
     logs = []
@@ -109,7 +109,7 @@ def _find_logs(folder: Path) -> list[list[Path]]:
 
 
 def _walk(folder: Path) -> Iterator[list[Path]]:
-    """Yields the files of each log. Only the Trainer's has two: its history, and then its final evaluation."""
+    """Yields the files of each log. Only a Hugging Face Trainer log has two: its history and its final evaluation."""
     for root, subfolders, files in os.walk(folder, followlinks=True):
         # Each of the Trainer's checkpoints repeats the history so far, so only the latest counts.
         checkpoints = [name for name in subfolders if re.fullmatch(r"checkpoint-\d+", name)]
@@ -129,7 +129,7 @@ def _walk(folder: Path) -> Iterator[list[Path]]:
 
 
 def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) -> list[_Record]:
-    """Returns the runs in a log, or one with a fault. Adds some of the names that it logs to `names`."""
+    """Returns the runs in a log, or else one run with a `fault`. Adds a sample of the logged names to `names`."""
     path = paths[0]
     error: BadInput | None = None
     try:
@@ -160,10 +160,10 @@ def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) ->
 
 
 def _runs_of(records: Sequence[_Record]) -> list[LoggedRun]:
-    """Returns a variant's runs, among which all that is no run of its own is marked as a side file."""
+    """Returns a variant's runs. Files that are not independent runs are included, with `is_side_file` set."""
     for subfolder, together in grouped(records, lambda record: record.subfolder).items():
         seeds = {record.run.seed for record in together} - {None}
-        if subfolder and len(seeds) == 1:  # it may stand only in config.json, or in the first job's log
+        if subfolder and len(seeds) == 1:  # the seed may appear only in config.json, or in the first job's log
             for record in together:
                 record.run.seed = next(iter(seeds))
     _mark_summaries(_measured(records))
@@ -172,9 +172,9 @@ def _runs_of(records: Sequence[_Record]) -> list[LoggedRun]:
         main_format = _main_format(of_owner)
         for record in of_owner:
             if format_of(record.path) != main_format:
-                _pass_over(record.run, "its run is on record in another format")
+                _mark_side_file(record.run, "the same run is logged in another format")
         _join_parts([record.run for record in _measured(of_owner)])
-    _mark_echoes(_measured(records))
+    _mark_duplicate_logs(_measured(records))
     _mark_files_without_metric(records)
     return [record.run for record in records]
 
@@ -183,13 +183,13 @@ def _measured(records: Sequence[_Record]) -> list[_Record]:
     return [record for record in records if not record.run.fault]
 
 
-def _pass_over(run: LoggedRun, reason: str) -> None:
+def _mark_side_file(run: LoggedRun, reason: str) -> None:
     run.is_side_file, run.fault = True, reason
 
 
 def _main_format(records: Sequence[_Record]) -> str:
     """The format that has the Trainer's final evaluation, or else the most validations."""
-    n_validations = Counter({"table": 0, "events": 0, "text": 0, "jsonl": 0, "json": 0})  # of equals, the first wins
+    n_validations = Counter({"table": 0, "events": 0, "text": 0, "jsonl": 0, "json": 0})  # ties go to the first
     for record in records:
         if record.path.name in FINAL_RESULTS:
             return "json"
@@ -198,21 +198,24 @@ def _main_format(records: Sequence[_Record]) -> str:
 
 
 def _join_parts(runs: Sequence[LoggedRun]) -> None:
-    """A resumed run's log takes up near the end of the one before, whereas a repetition starts where that started."""
+    """Marks the logs that a later log continues, so that a resumed run is counted once.
+
+    A resumed run's log starts near the end of the previous log, whereas a repeated run starts at the same step.
+    """
     for earlier, later in pairwise(sorted(runs, key=lambda run: (run.end, run.start))):
         if earlier.unit != later.unit or len({earlier.planned_steps, later.planned_steps} - {None}) > 1:
             continue
-        takes_up = later.start > earlier.start and 2 * later.start >= earlier.end
-        # Runs under a time budget that validate only once start and end a few steps apart.
+        is_continuation = later.start > earlier.start and 2 * later.start >= earlier.end
+        # Separate runs under a time budget can look like a continuation if each validates only once, a few steps apart.
         is_peer = earlier.n_validations == 1 and math.isclose(earlier.end, later.end, rel_tol=TIME_BUDGET)
-        if takes_up and not is_peer and (earlier.seed or math.isfinite(earlier.value)):
-            _pass_over(earlier, "its run goes on in a later log")
-            later.seconds = None  # the clock may have started anew
+        if is_continuation and not is_peer and (earlier.seed or math.isfinite(earlier.value)):
+            _mark_side_file(earlier, "the run is resumed in a later log")
+            later.seconds = None  # the clock may have been reset
             later.is_finished |= earlier.is_finished and earlier.end == later.end
 
 
 def _mark_summaries(records: Sequence[_Record]) -> None:
-    """Beside logs of whole trainings, a file of another kind that states a value is a summary, or somebody's notes."""
+    """Marks summaries and notes: files that contain a value, but do not resemble the full training logs near them."""
     curves = [record for record in records if record.has_training or record.run.is_curve]
     patterns = {record.pattern for record in curves}
     formats = {format_of(record.path) for record in curves}
@@ -222,11 +225,14 @@ def _mark_summaries(records: Sequence[_Record]) -> None:
         is_like_a_log = record.pattern in patterns or (run.unit and format_of(record.path) in formats)
         stands_alone = (record.subfolder or seed_in(record.path.name)) and record.owner not in owners
         if curves and not (is_like_a_log or stands_alone or record.path.name in FINAL_RESULTS):
-            _pass_over(run, "it states a value, but is no log of a training")
+            _mark_side_file(run, "it contains a value, but is not a training log")
 
 
 def _mark_aggregates(records: Sequence[_Record]) -> None:
-    """A file that is named unlike the others may sum them up. Its words tell, or its value does."""
+    """Marks files that aggregate other runs.
+
+    Such a file is named unlike the others, and either has a word such as "mean" or holds the mean of their values.
+    """
     by_name = grouped(records, lambda record: _without_numbers(str(record.path)))
     numbered = [record.run.value for alike in by_name.values() if len(alike) > 1 for record in alike]
     n_with_word = Counter(word for record in records for word in words_of(canonical(record.run.line)))
@@ -235,13 +241,13 @@ def _mark_aggregates(records: Sequence[_Record]) -> None:
         run = record.run
         if alike or run.seed:
             continue
-        is_called_so = not rare_words.isdisjoint(words_of(canonical(run.line)))
-        if is_called_so or (not record.has_training and _is_mean(run.value, numbered)):
-            _pass_over(run, SUMS_UP)
+        has_aggregate_word = not rare_words.isdisjoint(words_of(canonical(run.line)))
+        if has_aggregate_word or (not record.has_training and _is_mean(run.value, numbered)):
+            _mark_side_file(run, SUMS_UP)
 
 
 def _is_mean(value: float, values: Sequence[float]) -> bool:
-    """Whether it is their mean to the last digit, and has so many digits that this is hardly chance."""
+    """Whether `value` equals the mean of `values` to the last digit, with enough digits to make chance unlikely."""
     if not values:
         return False
     last_digit: float = 10 ** -max(map(_decimals, (value, *values)))
@@ -257,23 +263,26 @@ def _without_numbers(name: str) -> str:
     return re.sub(r"[a-f]*\d[\da-f]*", "", name)
 
 
-def _mark_echoes(records: Sequence[_Record]) -> None:
-    """Where neither a seed nor a folder ties a run's logs in two formats together, their last value does."""
+def _mark_duplicate_logs(records: Sequence[_Record]) -> None:
+    """Marks second logs of a run in another format. Without a shared seed or folder, they match by last value."""
     main_format = _main_format(records)
     originals = [record.run for record in records if format_of(record.path) == main_format]
     originals = sorted((run for run in originals if math.isfinite(run.value)), key=lambda run: run.value)
     for record in records:
-        echo = record.run
-        index = bisect_left(originals, echo.value - ROUNDING, key=lambda run: run.value)
+        duplicate = record.run
+        index = bisect_left(originals, duplicate.value - ROUNDING, key=lambda run: run.value)
         if format_of(record.path) == main_format or index == len(originals):
             continue
-        if abs(originals[index].value - echo.value) < ROUNDING and not (originals[index].seed and echo.seed):
-            _pass_over(echo, "its run is on record in another format")
+        if abs(originals[index].value - duplicate.value) < ROUNDING and not (originals[index].seed and duplicate.seed):
+            _mark_side_file(duplicate, "the same run is logged in another format")
 
 
 def _mark_files_without_metric(records: Sequence[_Record]) -> None:
-    """Such a file is a run that broke off only if it looks like a log, and no other file has that run's result."""
-    if not _measured(records):  # then these files are all that explains why the variant is missing
+    """Decides whether each file without the metric is an aborted run or an auxiliary file.
+
+    It is an aborted run only if it looks like a log, and no other file has that run's result.
+    """
+    if not _measured(records):  # keep these files, since only they explain why the variant is missing
         return
     patterns = {record.pattern for record in _measured(records)}
     n_results = Counter(record.owner for record in _measured(records))

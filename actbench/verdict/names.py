@@ -1,4 +1,4 @@
-"""One spelling for the names that trainers log, and which of them mean the same."""
+"""Normalises the names that trainers log, and decides which names refer to the same metric."""
 
 import re
 from collections.abc import Collection, Sequence
@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from actbench.errors import BadInput, Problem, nearest
 
-DEFAULT_METRICS = ("val_loss", "val_loss_epoch", "final_val_loss", "val_bpb")  # the first that is logged counts
+DEFAULT_METRICS = ("val_loss", "val_loss_epoch", "final_val_loss", "val_bpb")  # the first that is logged is used
 TRAINING_LOSSES = ("train_loss", "train_loss_step", "loss_train", "lm_loss", "loss")
 TRAINING_TIMES = ("train_runtime", "train_seconds")  # logged once, when the training is over
 TIMES = ("train_time", "total_train_time", "total_time", *TRAINING_TIMES, "runtime", "seconds")  # since the start
@@ -14,7 +14,7 @@ STEPS = ("train_global_step", "trainer_global_step", "global_step", "iter", "ite
 SYNONYMS = {"training": "train", "tel": "val_loss", "trl": "train_loss"}  # the last two are llm.c's
 VALIDATION = ("val", "validation", "valid", "vali", "validate", "eval", "evaluation", "dev")
 SPLITS = {"train": "train", "training": "train", "test": "test"} | dict.fromkeys(VALIDATION, "val")
-# These words leave a validation's meaning as it is. Any other, such as "best" or "quantized", makes another metric.
+# These words do not change which metric a name refers to. Any other word, such as "best" or "quantized", does.
 FILLERS = frozenset({"final", "average", "avg", "mean", "lm", "value", "metrics", "set", "info", "is"})
 AGGREGATES = frozenset({"mean", "means", "average", "avg", "median", "std", "sd", "summary", "aggregate", "overall"})
 RUN_NUMBER = re.compile(r"[-_ ](run)?\d+$")  # at the end of a run's name
@@ -23,42 +23,45 @@ SEED_IN_NAME = re.compile(r"(?<![a-z\d])(?:seed[-_= ]?|s)(\d+)(?![a-z\d])", re.I
 
 @lru_cache(maxsize=1024)
 def canonical(name: str) -> str:
-    """One spelling for a name: "val/loss", "Val loss" and "val_loss" all become the last."""
+    """Normalises a name: "val/loss", "Val loss" and "val_loss" all become "val_loss"."""
     words = re.findall(r"[^\W_]+", name.lower())
     return "_".join(SYNONYMS.get(word, word) for word in words)
 
 
 @lru_cache(maxsize=1024)
 def words_of(name: str) -> frozenset[str]:
-    """The words of a canonical name, with "val" for each that means validation."""
+    """Returns the words of a canonical name, with every synonym of validation replaced by "val"."""
     return frozenset(SPLITS.get(word, word) for word in name.split("_"))
 
 
 def is_held_out(name: str) -> bool:
-    """Whether a name says that it was not measured on the training data."""
+    """Whether the name refers to a validation or test metric."""
     return not words_of(name).isdisjoint({"val", "test"})
 
 
 def in_split(name: str, split: str) -> str:
-    """The name of a number whose line or row is marked with a split. A name that has its own split keeps it."""
+    """Prefixes a name with the split that its line or row is marked with, unless it already names a split."""
     return f"{split}_{name}" if split and words_of(name).isdisjoint(SPLITS) else name
 
 
 def under(mark: str, name: str) -> str:
-    """A mark may make a validation's name that of another metric. The Trainer logs eval_loss on a test set too."""
+    """Prefixes a name with `mark` if the mark makes it a different metric.
+
+    That holds for "best", and for "test" before an eval name, since the Trainer logs eval_loss on a test set too.
+    """
     return f"{mark}_{name}" if mark == "best" or (mark == "test" and name.startswith("eval")) else name
 
 
 @lru_cache(maxsize=1024)
 def means(name: str, metric: str) -> bool:
-    """Whether a name stands for the metric, as eval_loss, loss_val and final_val_loss do for val_loss."""
+    """Whether `name` refers to `metric`. For example, eval_loss, loss_val and final_val_loss refer to val_loss."""
     if not is_held_out(metric):
         return name == metric
     return words_of(metric) <= words_of(name) <= words_of(metric) | FILLERS
 
 
 def name_of(metric: str, present: Collection[str]) -> str:
-    """The metric's own name if it is present, or else the first that means it, or ""."""
+    """Returns `metric` if it is present, or else the first present name that refers to it, or else ""."""
     if metric in present:
         return metric
     return next((name for name in present if means(name, metric)), "")
@@ -70,7 +73,7 @@ def first_of(names: Sequence[str], present: Collection[str]) -> str:
 
 
 def seed_match(name: str) -> re.Match[str] | None:
-    """Where a run's name or path has its seed. In "seed1-s512" that is "seed1"."""
+    """Finds the seed in a run's name or path. In "seed1-s512" it matches "seed1"."""
     matches = sorted(SEED_IN_NAME.finditer(name), key=lambda match: "seed" in match[0].lower())
     return matches[-1] if matches else None
 
@@ -82,16 +85,19 @@ def seed_in(name: str) -> str | None:
 
 
 def is_aggregate_row(seed: str, name: str) -> bool:
-    """Whether a table's row sums up others, by its cells for a seed and for a run's name, as "Mean (n=3)" does."""
+    """Whether a table row aggregates other rows, judging by its seed and name cells, as in "Mean (n=3)"."""
     last_word = canonical(name).rpartition("_")[2]
     return last_word in AGGREGATES or not words_of(canonical(seed)).isdisjoint({"all", *AGGREGATES})
 
 
 def no_metric(metric: str, names: Collection[str], where: object) -> BadInput:
-    """The error for logs or a table that have these names. It offers no training metric in place of a validation's."""
+    """Returns the error for logs or a table that lack `metric` and contain only `names`.
+
+    The hint never suggests a training metric in place of a validation metric.
+    """
     if is_held_out(metric):
         names = list(filter(is_held_out, names))
-    hint = "no number is marked as a validation, as in 'val_loss 3.28'; if one is, name it with --metric"
+    hint = "found no validation metric such as 'val_loss 3.28'; if there is one, name it with --metric"
     if names:
         hint = f"name the metric with --metric; {nearest(metric, names)}".rstrip("; ")
     return BadInput(Problem(f"no run has {metric}", str(where), hint=hint))

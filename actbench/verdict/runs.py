@@ -1,4 +1,4 @@
-"""What is kept of a log's line and of another trainer's run, and how a table's numbers are spelled."""
+"""Data classes for a log entry and for another trainer's run, and parsers for the numbers in a table."""
 
 import math
 import re
@@ -8,9 +8,9 @@ from typing import Literal
 from actbench.errors import BadInput, Problem
 
 MAX_QUOTE = 240  # characters of a line that are shown
-SAME_LENGTH = 0.02  # trainings whose steps or times differ by a smaller fraction are equally long
-TIME_BUDGET = 0.1  # by this fraction, the steps that fit into a fixed time may differ between runs
-SUMS_UP = "it sums up other runs"  # why a file or a row is passed over
+SAME_LENGTH = 0.02  # runs whose steps or times differ by a smaller fraction count as equally long
+TIME_BUDGET = 0.1  # under a fixed time budget, the runs' step counts may differ by this fraction
+SUMS_UP = "it summarises other runs"  # a reason for skipping a file or a row
 
 _GROUPED_DIGITS = re.compile(r"[1-9]\d{0,2}([,.'’\s]\d{3})+")
 
@@ -21,14 +21,15 @@ class Entry:
 
     numbers: dict[str, float]
     where: str
-    text: str = ""  # only a text log has this and what follows
+    text: str = ""  # this field and those below are set only for text logs
     step_seconds: float | None = None
     is_stop: bool = False  # the trainer says that it stops early
-    is_crash: bool = False  # it begins a traceback
-    short_end: float | None = None  # a number of at most two decimals, in which the file ends without a newline
+    is_crash: bool = False  # the line begins a traceback
+    # a possibly truncated number: it has at most two decimals, and ends the file without a newline
+    short_end: float | None = None
 
     def quote(self, name: str) -> str:
-        """Its place and its line, by which a reader can check that the right number was read."""
+        """Returns the entry's location and text, so that the user can check that the right number was read."""
         line = " ".join(self.text.split())
         if not line or len(line) > MAX_QUOTE:
             shown = [key for key in ("epoch", "step", name) if key in self.numbers]
@@ -38,7 +39,7 @@ class Entry:
 
 @dataclass
 class LoggedRun:
-    """A run's last value of the metric, and what tells whether it can be compared with others."""
+    """A run's last value of the metric, and the facts that decide whether it can be compared with other runs."""
 
     source: str  # its file, or its row
     variant: str = ""
@@ -49,7 +50,7 @@ class LoggedRun:
     tokens: int | None = None
     parameters: int | None = None
 
-    # Its last validation, and its first.
+    # The run's last validation, and its first.
     value: float = math.nan
     line: str = ""
     step: int | None = None
@@ -57,36 +58,36 @@ class LoggedRun:
     first_step: int | None = None
     first_epoch: float | None = None
     n_validations: int = 0
-    lowest: float = math.inf  # of all its validations
+    lowest: float = math.inf  # the minimum over all validations
 
-    # What its log says after the last validation.
+    # What the log says after the last validation.
     planned_steps: int | None = None
     trained_steps: int | None = None
     later_loss: float = 0.0  # the last training loss
     later_metric: str = ""  # such as quantized_val_loss
-    is_finished: bool = False  # its trainer says so, whatever its steps
+    is_finished: bool = False  # the trainer reported that it finished, at whatever step
     has_traceback: bool = False
 
     fingerprint: int | None = None  # equal for two copies of a run
     cautions: list[str] = field(default_factory=list)
-    fault: str = ""  # why it is left out
-    has_empty_result: bool = False  # in a table's row, which is how pandas writes NaN
-    failure: Literal["diverged", "crashed"] | None = None  # a fault that may be the variant's own
-    is_side_file: bool = False  # and so no run at all
+    fault: str = ""  # why the run is excluded
+    has_empty_result: bool = False  # the table's cell is empty, which is how pandas writes NaN
+    failure: Literal["diverged", "crashed"] | None = None  # set if the variant itself may have caused the fault
+    is_side_file: bool = False  # an auxiliary file, not a run
 
     @property
     def start(self) -> float:
-        """The label of its first validation, in the unit of `end`."""
+        """The step or epoch of the first validation, in the same unit as `end`."""
         return (self.first_epoch if self.step is None else self.first_step) or 0
 
     @property
     def end(self) -> float:
-        """The step of its last validation, or else the epoch, or else 0."""
+        """The step of the last validation, or else its epoch, or else 0."""
         return (self.epoch if self.step is None else self.step) or 0
 
     @property
     def is_curve(self) -> bool:
-        """Whether it was also validated in the first half of its training."""
+        """Whether the run was also validated in the first half of its training."""
         return self.end > 0 and self.start <= self.end / 2
 
     @property

@@ -1,4 +1,4 @@
-"""Decides which runs count. One that would distort a mean gets a fault, and a doubtful one a caution."""
+"""Decides which runs to include. A run that would distort a mean gets a `fault`, and a doubtful run a caution."""
 
 import math
 from bisect import bisect_left, bisect_right
@@ -10,7 +10,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.verdicts import Direction
 from actbench.verdict.runs import SAME_LENGTH, TIME_BUDGET, LoggedRun, show_label
 
-OUTLIER = 0.2  # of a variant's median. Seeds move a language model's loss by far less.
+OUTLIER = 0.2  # relative to a variant's median; seeds change a language model's loss by far less
 
 
 def counted(runs: Iterable[LoggedRun]) -> list[LoggedRun]:
@@ -40,7 +40,8 @@ def screen(runs: Sequence[LoggedRun], better: Direction | None, *, is_table: boo
             run.fault, run.failure = f"{run.fault}, after it rose from {run.lowest:g} to {run.value:g}", "diverged"
     repeated = {(run.model, run.variant, run.seed) for run in counted(runs) if run.seed}
     for run in runs:
-        has_crashed = run.has_traceback and run.fault and not run.failure  # after its last step, that does no harm
+        # a traceback after the last step does no harm
+        has_crashed = run.has_traceback and run.fault and not run.failure
         if run.variant and (has_crashed or (run.has_empty_result and run.seed)):
             run.failure = "crashed"
         if run.failure == "crashed" and (run.model, run.variant, run.seed) in repeated:
@@ -51,7 +52,10 @@ def screen(runs: Sequence[LoggedRun], better: Direction | None, *, is_table: boo
 
 
 def _screen_copies(runs: Sequence[LoggedRun]) -> None:
-    """A copied file keeps its variant or its seed. Runs that differ in both may only tie."""
+    """Excludes duplicates of a run.
+
+    A copied file keeps its variant or its seed. Equal runs that differ in both may be a tie, and get only a caution.
+    """
     originals: dict[int | None, LoggedRun] = {}
     for run in runs:
         original = originals.setdefault(run.fingerprint, run)
@@ -64,21 +68,21 @@ def _screen_copies(runs: Sequence[LoggedRun]) -> None:
 
 
 def _screen_plans(runs: Sequence[LoggedRun]) -> None:
-    """A run that planned other steps than most of its variant is another experiment, such as a smoke test."""
+    """Excludes runs whose planned steps differ from most of their variant's, such as smoke tests."""
     plans = sorted((run.planned_steps for run in runs if run.planned_steps), reverse=True)
     usual = mode(plans or [0])
     for run in runs:
         if run.planned_steps and run.planned_steps != usual:
-            run.fault = f"it has {run.planned_steps:,} steps, and the others of {run.variant} {usual:,}"
+            run.fault = f"it has {run.planned_steps:,} steps, but the other runs of {run.variant} have {usual:,}"
 
 
 def _screen_ends(runs: Sequence[LoggedRun], ends: Sequence[float]) -> None:
-    """Leaves out the runs that did not use their variant's budget. `ends` has those of all variants, in order."""
+    """Excludes runs that did not use their variant's budget. `ends` has the sorted ends of all variants' runs."""
 
     def n_near(end: float, fraction: float = 0) -> int:
         return bisect_right(ends, end * (1 + fraction)) - bisect_left(ends, end * (1 - fraction))
 
-    # The furthest run shows the budget, unless no other comes near it.
+    # The longest run defines the budget, unless no other run comes close to it.
     typical = max(runs, key=lambda run: (run.end == run.planned_steps or n_near(run.end, TIME_BUDGET) > 1, run.end))
     plan = typical.planned_steps or 0
     is_plan_reached = plan > 0 and n_near(plan) > 0  # even if only by another variant
@@ -93,14 +97,15 @@ def _screen_ends(runs: Sequence[LoggedRun], ends: Sequence[float]) -> None:
         has_same_time = math.isclose(run.seconds or math.nan, typical.seconds or math.nan, rel_tol=SAME_LENGTH)
         has_same_end = math.isclose(run.end, usual, rel_tol=tolerance)
         if run.is_finished or has_same_end or (has_same_time and not is_plan_reached):
-            _doubt_end(run)
+            _caution_about_end(run)
         elif run.end < usual:
             run.fault = f"it is cut off at {run.unit} {show_label(run.end)} of {show_label(usual)}"
         else:
-            run.fault = f"it has {show_label(run.end)} {run.unit}s, and the others of {run.variant} {show_label(usual)}"
+            others = f"the other runs of {run.variant} have {show_label(usual)}"
+            run.fault = f"it has {show_label(run.end)} {run.unit}s, but {others}"
 
 
-def _doubt_end(run: LoggedRun) -> None:
+def _caution_about_end(run: LoggedRun) -> None:
     if run.step is None:
         return
     margin = run.step * (1 + SAME_LENGTH) + 1  # some trainers count from zero
@@ -118,7 +123,7 @@ def _screen_unlabelled(runs: Sequence[LoggedRun]) -> None:
 
 
 def _screen_values(runs: Sequence[LoggedRun]) -> None:
-    """Only names an outlier: to drop runs for their results would bias the test."""
+    """Adds a caution to outliers. They are kept, since dropping runs by their results would bias the test."""
     usual = median_low(run.value for run in runs)
     for run in runs:
         if abs(run.value - usual) > OUTLIER * abs(usual):
@@ -126,12 +131,15 @@ def _screen_values(runs: Sequence[LoggedRun]) -> None:
 
 
 def _screen_seeds(runs: Sequence[LoggedRun], is_table: bool) -> None:
-    """A seed that occurs twice is a repetition in a folder, but in a table mostly another learning rate or size."""
+    """Handles duplicate seeds. In a folder they are repeated runs, but in a table usually another setting.
+
+    The setting is typically the learning rate or the model size, so such rows are excluded.
+    """
     n_with_seed = Counter(run.seed for run in runs)
     for run in runs:
         if run.seed is None or n_with_seed[run.seed] == 1:
             continue
         if is_table and len(n_with_seed) > 1:
-            run.fault = "several rows have its variant and seed (tell them apart, as in --by activation,lr)"
+            run.fault = "several rows have its variant and seed (distinguish them, as in --by activation,lr)"
         else:
-            run.cautions.append(f"shares seed {run.seed} with another run, and their mean counts as one")
+            run.cautions.append(f"shares seed {run.seed} with another run, and their mean counts as one run")

@@ -1,4 +1,4 @@
-"""From the user's paths to what `actbench verdict` shows: a table, what it rests on, and a sentence a variant."""
+"""Builds the output of `actbench verdict`: a table, notes on the runs behind it, and one sentence per variant."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ DIGITS = 5
 
 @dataclass(frozen=True)
 class Summary:
-    """All runs that were read, and the comparisons of those that count."""
+    """All runs that were read, and the comparisons of the runs that were not excluded."""
 
     metric: Metric
     baseline: str
@@ -36,7 +36,7 @@ class Summary:
     side_files: list[LoggedRun]
 
     def facts(self) -> dict[str, object]:
-        """The JSON data of `actbench verdict --json`. What `try` has too, has its key."""
+        """Returns the data of `actbench verdict --json`. Fields that `try` also has use the same keys."""
         return {
             "results": self._rows(),
             "advice": self._sentences(),
@@ -47,7 +47,7 @@ class Summary:
         }
 
     def to_text(self, width: int) -> str:
-        """The table with its notes, and last the sentences."""
+        """Returns the table with its notes, followed by the sentences."""
         columns = [
             text("variant", "activation"),
             number("runs", lambda row: len(row["runs"])),
@@ -59,17 +59,17 @@ class Summary:
         ]
         if any(run.model for run in self.runs):
             columns.insert(0, text("model"))
-        title = f"The last {self.metric.name} of each run, with 95 % intervals; {self.metric.better} is better"
+        title = f"The last {self.metric.name} of each run, with 95% CIs; {self.metric.better} is better"
         table = Table.of("verdict", title, columns, self._rows(), self._notes())
         return "\n".join([table.to_text(width), *self._sentences()])
 
     def plot(self, path: Path) -> None:
-        """Draws each difference with its interval."""
+        """Plots each difference with its confidence interval."""
         from actbench.report.figures.results import Dot, plot_dots
 
         dots = [Dot(self.baseline, 0.0, (0.0, 0.0), True, "baseline")]
         dots += [Dot.of(each.finding, self._label(each.runs[0]), DIGITS) for each in self._with_results]
-        plot_dots(dots, f"difference in {self.metric.name}, with 95 % interval; {self.metric.better} is better", path)
+        plot_dots(dots, f"difference in {self.metric.name} (95% CI); {self.metric.better} is better", path)
 
     @property
     def _with_results(self) -> list[LogComparison]:
@@ -94,14 +94,14 @@ class Summary:
             ends = f" at {_unit(runs)} {_ends(runs, _unit(runs))}" if _unit(runs) else ""
             yield f"Read {label}{ends}; seeds: {join(seeds) or 'unknown'}. Its first run ends with {runs[0].line}"
         if self.metric.name in TRAINING_LOSSES:
-            yield f"Most trainers mean their training loss by {self.metric.name}, not a validation."
+            yield f"In most trainers, {self.metric.name} is the training loss, not a validation loss."
         if later := next((run for run in counted(self.runs) if run.later_metric), None):
-            yield f"{later.source} goes on to another metric, which --metric {later.later_metric} selects."
+            yield f"{later.source} later logs another metric, which --metric {later.later_metric} selects."
         for fault, runs in grouped(self.runs, lambda run: run.fault).items():
             if fault:
                 yield f"Left out {_sources(runs)}: {fault}."
         for reason, files in grouped(self.side_files, lambda run: run.fault).items():
-            yield f"Passed over {_sources(files)}: {reason}."
+            yield f"Skipped {_sources(files)}: {reason}."
         doubtful: dict[str, list[LoggedRun]] = {}
         for run in counted(self.runs):
             for caution in run.cautions:
@@ -112,11 +112,11 @@ class Summary:
         if any(finding.verdict in SIGNIFICANT for finding in tested):
             yield LIMIT
         if any(finding.difference.tests > 1 for finding in tested):
-            yield "The p-values and intervals of a model's comparisons are corrected by Holm's method."
+            yield "The p-values and confidence intervals of a model's comparisons are corrected by Holm's method."
         if any(min(finding.n_seeds) < ENOUGH_PAIRS for finding in tested):
             yield (
-                f"This command gives a verdict from {FEWEST_SEEDS} seeds, and assumes normal noise between them. "
-                f"try, studies and runs test require {ENOUGH_PAIRS} paired seeds."
+                f"This command gives a verdict from as few as {FEWEST_SEEDS} seeds, and assumes that seed noise is "
+                f"normally distributed. try, studies and runs test require {ENOUGH_PAIRS} paired seeds."
             )
 
     def _sentences(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Reads a table with a row for each run: actbench's own, an export of W&B, or one that was typed."""
+"""Reads a table with one row per run: actbench's own, a W&B export, or a table written by hand."""
 
 import math
 import re
@@ -45,11 +45,11 @@ PARAMETERS = ("parameters", "params", "n_params", "num_params", "num_parameters"
 TUNED = ("lr", "learning_rate", "weight_decay")  # each variant may have its own
 SETTINGS = ("batch_size", "optimizer", "n_layer", "n_embd", "depth", "dataset")  # all variants share them
 PRECISIONS = ("precision", "dtype", "bf16", "fp16", "amp")
-DIVERGED = ("diverge", "nan")  # how a state begins
+DIVERGED = ("diverge", "nan")  # prefixes of values in a `state` or `status` column
 CRASHED = ("crash", "fail", "error", "oom")
 UNFINISHED = ("killed", "running", "interrupted", "preempted", "cancel", "timeout")
 AGGREGATE_VARIANTS = ("total", "average", "overall")  # a spreadsheet's last row, which sums the seeds too
-ENOUGH_DECIMALS = 4  # more of them vanish in the noise between seeds
+ENOUGH_DECIMALS = 4  # further decimals are below the noise between seeds
 
 
 def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str | None) -> tuple[str, list[LoggedRun]]:
@@ -64,7 +64,7 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     columns = list(dict.fromkeys(name for cells in rows.values() for name in cells))
     rows = {where: dict.fromkeys(columns, "") | cells for where, cells in rows.items()}
     if metrics == DEFAULT_METRICS and not any(map(is_held_out, columns)):
-        metrics = [*metrics, "loss"]  # beside a column such as val_ppl, this is the training loss
+        metrics = [*metrics, "loss"]  # next to a column such as val_ppl, "loss" would be the training loss
     metric = first_of([name_of(each, columns) for each in metrics], columns)
     if not metric:
         raise no_metric(metrics[0], columns, f"{path}, whose header must name the columns")
@@ -80,7 +80,7 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     _check_separators({where: cells[metric] for where, cells in rows.items()}, metric)
     runs = [_run(where, cells, metric, naming, seed_column) for where, cells in rows.items()]
     runs = _ends_of_curves(runs, rows, metric) or runs
-    # Names that mostly repeat, such as poly_2 and poly_3, are those of variants. Others end in their run's number.
+    # Names that mostly repeat, such as poly_2 and poly_3, name variants. Otherwise the suffix is a run number.
     names = {(run.model, run.variant) for run in runs}
     if naming[-1] in NAMES and 2 * len(names) > len(runs):
         for run in runs:
@@ -89,7 +89,7 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     _unify_spellings(runs)
     variants = grouped(runs, lambda run: (run.model, run.variant))
     if not by and naming[0] in NAMES and len(variants) == len(runs) > 2:  # as with the names that W&B makes up
-        raise BadInput(Problem("every run has another name", str(path), hint="name the variants' column with --by"))
+        raise BadInput(Problem("every run has a different name", str(path), hint="name the variants' column with --by"))
     for of_model in grouped([run for run in runs if not run.fault], lambda run: run.model).values():
         _check_settings(of_model, rows, naming)
         _note_rounding(of_model, rows, metric)
@@ -97,12 +97,15 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
 
 
 def _check_separators(cells: Cells, metric: str) -> None:
-    """Raises BadInput for a result such as 1,012, unless its separator is surely a decimal one. Keyed by place."""
+    """Raises BadInput for a result such as 1,012, unless its separator is clearly a decimal mark.
+
+    `cells` maps each row's location to its cell for the metric.
+    """
     others = [cell for cell in cells.values() if not AMBIGUOUS.fullmatch(cell)]
     decimal_marks = set(re.findall(r"[.,](?=\d+$)", "\n".join(others), re.MULTILINE))
     has_hundreds = any(re.fullmatch(r"\D?\d{3}", cell) for cell in others)
     if not decimal_marks and not has_hundreds:
-        is_loss = not words_of(metric).isdisjoint({"loss", "bpb"})  # which is never in the thousands
+        is_loss = not words_of(metric).isdisjoint({"loss", "bpb"})  # a loss is never in the thousands
         decimal_marks = {".", ","} if is_loss else {"."}
     for where, cell in cells.items():
         if AMBIGUOUS.fullmatch(cell) and cell[-4] not in decimal_marks:
@@ -110,7 +113,10 @@ def _check_separators(cells: Cells, metric: str) -> None:
 
 
 def _unify_spellings(runs: Sequence[LoggedRun]) -> None:
-    """Gives names such as gelu and GELU the spelling that comes first. a_1_2 and a_12 differ, as do a=-1 and a=1."""
+    """Replaces equivalent names, such as gelu and GELU, by the first spelling seen.
+
+    Names with different numbers stay distinct: a_1_2 and a_12, or a=-1 and a=1.
+    """
     spellings: dict[tuple[str, ...], str] = {}
 
     def first_spelling(name: str) -> str:
@@ -123,13 +129,13 @@ def _unify_spellings(runs: Sequence[LoggedRun]) -> None:
 
 
 def _nested(names: Sequence[str], cells: Cells) -> list[str]:
-    """The columns that have one of the names, also within a nested configuration, as training.seed has."""
+    """Returns the columns that have one of the names, also as a nested key such as training.seed."""
     endings = tuple(f"_{name}" for name in names)
     return [column for column in cells if f"_{column}".endswith(endings)]
 
 
 def _seed_column(rows: Sequence[Cells]) -> str:
-    """Of several nested seeds, such as data.seed and training.seed, the one that varies most."""
+    """Returns the seed column. Among nested seeds, such as data.seed and training.seed, the most varied one wins."""
     varied = max(_nested(SEEDS, rows[0]), key=lambda name: len({cells[name] for cells in rows}), default="")
     return first_of(SEEDS, rows[0]) or varied
 
@@ -145,19 +151,22 @@ def _ends_of_curves(runs: Sequence[LoggedRun], rows: dict[str, Cells], metric: s
             run.epoch = parse_number(cells.get(first_of(EPOCHS, cells), ""), run.source)
         if cells[metric] or run.failure:  # other rows have only a training loss
             owner = (run.model, run.variant, run.seed, cells.get(first_of(NAMES, cells)))
-            n_seen[owner, run.epoch, run.step] += 1  # an epoch that comes again is another run's
+            n_seen[owner, run.epoch, run.step] += 1  # a repeated epoch belongs to another run
             curves.setdefault((owner, n_seen[owner, run.epoch, run.step]), []).append(run)
     ordered = [sorted(curve, key=lambda run: (run.epoch or 0, run.end)) for curve in curves.values()]
     if not _are_curves(ordered):
         return []
     ends = [curve[-1] for curve in ordered]
     for run in ends:
-        run.cautions.append(f"is the last of its run's rows, which are {run.unit or 'step'}s")
+        run.cautions.append(f"is the last row of its run, which has a row per {run.unit or 'step'}")
     return ends
 
 
 def _are_curves(curves: Sequence[Sequence[LoggedRun]]) -> bool:
-    """Validations begin early and follow a schedule. The ends of runs that stop at different steps do not."""
+    """Whether the groups of rows are training curves, and not final results of runs with different lengths.
+
+    The validations of a curve begin early and follow a regular schedule.
+    """
     intervals: list[tuple[float, float]] = []
     for curve in curves:
         if curve[0].seed or 2 * curve[0].end <= curve[-1].end:
@@ -194,7 +203,7 @@ def _check_equal(runs: Sequence[LoggedRun], rows: dict[str, Cells], name: str, n
 
 
 def _setting(cell: str) -> float | str:
-    """What all spellings of a setting share, such as 3e-4 and 0.0003, or AdamW and adamw."""
+    """Normalises a setting's value, so that 3e-4 equals 0.0003, and AdamW equals adamw."""
     try:
         number = float(cell.replace(",", "."))
     except ValueError:
@@ -203,7 +212,7 @@ def _setting(cell: str) -> float | str:
 
 
 def _note_rounding(runs: Sequence[LoggedRun], rows: dict[str, Cells], metric: str) -> None:
-    """Names the rows whose result is rounded more than the others."""
+    """Adds a caution to rows whose result is rounded more coarsely than the others."""
     decimals = [_count_decimals(rows[run.source][metric]) for run in runs]
     finest = min(max(decimals), ENOUGH_DECIMALS)
     for run, n_decimals in zip(runs, decimals, strict=True):
@@ -220,7 +229,7 @@ def _canonical_cells(row: Sequence[tuple[str, str]], where: str, conflicts: dict
     cells: Cells = {}
     for heading, cell in row:
         if heading.endswith("__min"):
-            raise BadInput(Problem("this is the export of a chart of W&B", where, hint="export its runs table"))
+            raise BadInput(Problem("this is a W&B chart export", where, hint="export its runs table"))
         name = canonical(re.sub(r"^(config|summary)[./]", "", heading))
         earlier = cells.get(name, "")  # under another spelling, as when a script has renamed val/loss to val_loss
         if name and earlier and cell and earlier != cell:
@@ -235,7 +244,7 @@ def _canonical_cells(row: Sequence[tuple[str, str]], where: str, conflicts: dict
 
 
 def _variant_column(rows: Sequence[Cells], baseline: str | None) -> str:
-    """The column in which the baseline stands, or else one with a usual name."""
+    """Returns the column that contains the baseline's name, or else a column with a usual name for variants."""
     values = {name: {cells[name] for cells in rows} for name in rows[0]}
     varied = [name for name in values if len(values[name]) > 1]
     with_baseline = [name for name in varied if baseline in values[name]]

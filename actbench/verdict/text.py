@@ -1,4 +1,4 @@
-"""Reads the lines that a trainer prints: their numbers, with the step, the epoch and the split that they belong to."""
+"""Parses the lines that a trainer prints into numbers, each with its step, epoch and split."""
 
 import math
 import re
@@ -47,7 +47,7 @@ def text_entries(path: Path) -> Iterator[Entry]:
 
 
 def _without_code(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
-    """Yields numbered lines, without those of a script that could pass for results: comments and strings."""
+    """Yields (line number, line), and skips echoed source code, whose comments and strings could look like results."""
     in_script, in_string = True, False
     number = 1
     for raw in lines:
@@ -84,7 +84,10 @@ def _parse(line: str, entry: Entry) -> None:
 
 
 def _named_numbers(line: str, has_label: bool) -> dict[str, float]:
-    """Words that stand before a number say what it is: "validate | loss 3.2", "after_int8 stride:64 val_loss:3.3"."""
+    """Returns a line's numbers, each named by the words before it.
+
+    Examples of such lines are "validate | loss 3.2" and "after_int8 stride:64 val_loss:3.3".
+    """
     named: dict[str, float] = {}
     marked: dict[str, float] = {}
     heading, split, position = "", "", 0

@@ -9,14 +9,14 @@ from actbench.analysis.cohorts import grouped
 from actbench.errors import BadInput, Problem
 from actbench.verdict.names import RUN_NUMBER, seed_match
 
-# The places of each variant's logs, by its name. A place is a folder or a file.
+# Maps each variant's name to the folders or files that hold its logs.
 Variants = dict[str, list[Path]]
 
 _ENDING = re.compile(r"\.(txt|log|out|err|jsonl?|csv|tsv)(\.gz|\.zst)?$", re.IGNORECASE)
 
 
 def variants_in(folder: Path) -> Variants:
-    """The variants of a folder whose entries are named as in base_seed0.log. Raises BadInput for other names."""
+    """Groups a folder's entries into variants by names such as base_seed0.log. Raises BadInput if that fails."""
     entries = sorted(path for path in folder.iterdir() if not path.name.startswith("."))
     variants = _by_name([path for path in entries if _variant_in_name(path)])
     if len(variants) < 2 or all(len(runs) == 1 for runs in variants.values()):
@@ -26,7 +26,10 @@ def variants_in(folder: Path) -> Variants:
 
 
 def variants_of(paths: Sequence[Path]) -> Variants:
-    """Each path is a variant, and so is each pattern, unless the paths are single runs, as a shell's pattern gives."""
+    """Treats each path or glob pattern as a variant.
+
+    If the paths are individual runs, as after a shell has expanded a pattern, they are grouped by name instead.
+    """
     if len({path.resolve() for path in paths}) < len(paths):
         raise BadInput(Problem("a folder is named twice", hint="give one for each variant"))
     # Folders such as rank_1 and rank_2 may be variants, so only the word "seed" makes one a run.
@@ -42,7 +45,7 @@ def variants_of(paths: Sequence[Path]) -> Variants:
 
 
 def _matches(pattern: Path) -> list[Path]:
-    """Without a match, the pattern itself is reported as missing."""
+    """Returns the paths that match the pattern, or else the pattern itself, so that it is reported as missing."""
     return sorted(map(Path, glob.glob(str(pattern)))) or [pattern]  # noqa: PTH207  # Path.glob takes no absolute one
 
 

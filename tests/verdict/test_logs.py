@@ -124,7 +124,7 @@ def test_a_summary_of_all_seeds_is_no_run():
     write("entry.json", json.dumps([{"steps": 1990, "val_loss": 3.1}, {"steps": 2000, "val_loss": 3.2}]))
     facts, row = verdict()
     assert_paired(row)
-    assert facts["failed"] == {} and "Passed over" in str(facts["notes"])
+    assert facts["failed"] == {} and "Skipped" in str(facts["notes"])
 
 
 def test_first_halves_do_not_outvote_the_runs_that_were_resumed():
@@ -169,7 +169,7 @@ def test_no_hint_offers_a_training_loss():
 @pytest.mark.parametrize("line", ["train / val loss = 3.1 / LOSS", "train/val loss: 3.1/LOSS"])
 def test_the_first_of_two_losses_is_not_taken_for_the_validation(line):
     write("seedSEED.log", f"step 5 {line}")
-    assert "no number is marked" in command("verdict", *FOLDERS, check=2).stderr
+    assert "found no validation metric" in command("verdict", *FOLDERS, check=2).stderr
 
 
 @pytest.mark.parametrize("variant", LOSSES)
@@ -250,7 +250,7 @@ def test_a_file_that_sums_up_the_runs_is_no_run(name, text):
         path.write_text(text.replace("MEAN", f"{sum(losses) / 3:.4f}"))
     facts, row = verdict()
     assert_paired(row)
-    assert any("sums up other runs" in note for note in facts["notes"])
+    assert any("summarises other runs" in note for note in facts["notes"])
 
 
 def test_a_run_without_a_number_is_still_a_run_even_if_it_rounds_to_the_mean():

@@ -42,7 +42,7 @@ def test_a_loss_beside_a_validations_column_is_not_the_default(tmp_path):
 
 def test_epochs_are_no_runs(judge):
     facts, row = judge("variant,epoch,val_loss", "{variant},1,3.6\n{variant},2,{loss}")
-    assert row["values"] == LOSSES["mine"] and "which are epochs" in str(facts["notes"])
+    assert row["values"] == LOSSES["mine"] and "which has a row per epoch" in str(facts["notes"])
 
 
 def test_epochs_are_no_runs_in_curves_of_unequal_length_with_a_hole(judge):
@@ -91,4 +91,4 @@ def test_a_row_that_sums_up_others_is_no_run(judge, column, cell):
     facts, row = judge(
         f"activation,{column},val_loss", "{variant},{seed},{loss}", f"relu2,{cell},3.1", f"mine,{cell},3"
     )
-    assert row["values"] == LOSSES["mine"] and any("sums up other runs" in note for note in facts["notes"])
+    assert row["values"] == LOSSES["mine"] and any("summarises other runs" in note for note in facts["notes"])

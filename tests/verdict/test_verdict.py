@@ -118,7 +118,7 @@ def test_a_table_of_unequal_sizes_or_tokens_gets_no_verdict(column):
         (log(3.3123).rpartition("123 val_acc")[0], "cut off at step 1,500"),
         (log(3.1, steps=4000), "has 4,000 steps"),
         (log(LOSSES["mine"][0]), "duplicate"),
-        (log(3.3), "no partner"),
+        (log(3.3), "no paired run"),
         ("CUDA out of memory\n", "no val_loss"),
         ("\0" * 99, "damaged"),
         (log(3.4, steps=20) + "train_runtime: 1.5\n", "has 20 steps"),
