@@ -8,20 +8,20 @@ from pydantic import Field, field_validator
 from actbench.activations.notation import with_plain_name
 from actbench.config.section import Positive, Section, Seed, Several
 
-MAX_PARAMETERS = 2000  # per network: fitting time is cubic in it
+MAX_PARAMETERS = 2000  # per network, since the fitting time is cubic in the parameter count
 
 
 class ApproximationSection(Section):
-    """Every target is fitted by every activation at every size from every seed: see docs/runs.md."""
+    """Fits every target with every activation, size and seed. See docs/runs.md."""
 
     targets: Annotated[Several[str], Field(min_length=1)] = ("square", "sine", "ripple")
-    """the functions to fit; also `runge` and `product`"""
+    """the target functions to fit; `runge` and `product` are available too"""
     activations: Annotated[Several[str], Field(min_length=1)] = ("relu", "gelu", "poly_relu", "poly_norm", "raf")
-    """of the networks"""
+    """the activations of the one-hidden-layer networks"""
     sizes: Annotated[Several[Annotated[Positive, Field(le=MAX_PARAMETERS)]], Field(min_length=1)] = (16, 32, 64, 128)
-    """their numbers of parameters"""
+    """the networks' parameter counts"""
     seeds: Annotated[Several[Seed], Field(min_length=1)] = (0, 1, 2, 3, 4)
-    """of their initial weights"""
+    """the seeds of the networks' initial weights"""
 
     @field_validator("seeds")
     @classmethod

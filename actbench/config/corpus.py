@@ -1,4 +1,4 @@
-"""The `corpus` section of a recipe: text that is built in, in files, on the hub, or several of these."""
+"""The `corpus` section of a recipe: the built-in corpus, local files, a dataset on the hub, or a mixture."""
 
 from typing import Annotated, Literal
 
@@ -6,11 +6,13 @@ from pydantic import BeforeValidator, Field
 
 from actbench.config.section import Positive, PositiveFloat, Section
 
-TOLERATED_SHARE = 0.02  # of a held-out text. Unrelated documents share some quotations and stock phrases
+# The fraction of held-out data that may also occur in the training data. Even unrelated documents share some quotations
+# and stock phrases.
+TOLERATED_SHARE = 0.02
 
 
 def _listed(files: object) -> object:
-    """One file needs no list. Its name may look like a number."""
+    """Wraps a single file name in a list. YAML may have parsed the name as a number."""
     return [files] if isinstance(files, str | int | float) else files
 
 
@@ -26,24 +28,24 @@ class FilesCorpus(Section):
     source: Literal["files"]
     """text files, JSON lines or lists, or tables: one document per file, item or row; or [token files](#token-files)"""
     files: Annotated[list[str], Field(min_length=1), BeforeValidator(_listed)]
-    """files, folders and globs, relative to the working folder"""
+    """files, folders and globs, relative to the working directory"""
     text_field: str = "text"
     """the key or column that holds a document's text"""
     max_tokens: Positive | None = None
-    """training tokens to read, rounded up to a whole document"""
+    """the maximum number of training tokens to read, rounded up to a whole document"""
     literal_end_of_text: bool = False
-    """`<|endoftext|>` written out in a text is ordinary text, instead of ending a document"""
+    """treats the string `<|endoftext|>` as ordinary text instead of as the end of a document"""
 
 
 class HubCorpus(Section):
-    """A data set of the Hugging Face hub, read with `datasets.load_dataset`."""
+    """A dataset on the Hugging Face hub, read with `datasets.load_dataset`."""
 
     source: Literal["hub"]
-    """a data set of the Hugging Face hub"""
+    """a dataset on the Hugging Face hub"""
     dataset: str
-    """its ID"""
+    """the dataset's ID"""
     subset: str | None = None
-    """its configuration"""
+    """the dataset's configuration name"""
     split: str = "train"
     """the split to read"""
     revision: str | None = None
@@ -51,13 +53,13 @@ class HubCorpus(Section):
     text_field: str = "text"
     """the column that holds a document's text"""
     streaming: bool = True
-    """read while downloading, instead of downloading everything first"""
+    """streams the dataset instead of downloading all of it first"""
     max_documents: Positive | None = None
-    """rows to read"""
+    """the maximum number of rows to read"""
     max_tokens: Positive | None = None
-    """training tokens to read, rounded up to a whole document"""
+    """the maximum number of training tokens to read, rounded up to a whole document"""
     literal_end_of_text: bool = False
-    """`<|endoftext|>` written out in a text is ordinary text, instead of ending a document"""
+    """treats the string `<|endoftext|>` as ordinary text instead of as the end of a document"""
 
 
 PlainCorpus = Annotated[BuiltinCorpus | FilesCorpus | HubCorpus, Field(discriminator="source")]
@@ -65,7 +67,7 @@ PlainCorpus = Annotated[BuiltinCorpus | FilesCorpus | HubCorpus, Field(discrimin
 
 class _Weighted(Section):
     weight: PositiveFloat
-    """share of the training tokens, relative to the other parts"""
+    """the part's sampling weight: its share of the training tokens, relative to the other parts"""
 
 
 class BuiltinPart(_Weighted, BuiltinCorpus):
@@ -77,14 +79,14 @@ class FilesPart(_Weighted, FilesCorpus):
 
 
 class HubPart(_Weighted, HubCorpus):
-    """A data set of the hub as a part of a mixture."""
+    """A dataset on the hub as a part of a mixture."""
 
 
 class MixtureCorpus(Section):
     """Several corpora, which contribute training tokens in proportion to their weights."""
 
     source: Literal["mixture"]
-    """several corpora"""
+    """a weighted mixture of several corpora"""
     parts: Annotated[
         list[Annotated[BuiltinPart | FilesPart | HubPart, Field(discriminator="source")]], Field(min_length=2)
     ]
@@ -93,22 +95,22 @@ class MixtureCorpus(Section):
 
 
 class CheckpointCorpus(Section):
-    """The unknown text of a published checkpoint, which is not trained here."""
+    """A placeholder for the unknown training data of a published checkpoint, which actbench did not train."""
 
     source: Literal["checkpoint"]
     checkpoint: str
-    """a folder, ID or ID@COMMIT of the Hugging Face hub"""
+    """a local folder, or an ID or ID@COMMIT on the Hugging Face hub"""
 
 
 class RecallCorpus(Section):
-    """Generated examples of multi-query associative recall, in the place of a text."""
+    """Generated examples of multi-query associative recall (MQAR), instead of a text corpus."""
 
     source: Literal["recall"]
-    """generated examples of [associative recall](attention.md#associative-recall), for a decoder"""
+    """generated examples of [associative recall](attention.md#associative-recall) (MQAR), for a GPT"""
     pairs: Positive
-    """keys with their values in each example; at most a quarter of `batch.length`"""
+    """key-value pairs per example; at most a quarter of `batch.length`"""
     examples: Positive = 100_000
-    """to train on; `validation.sequences` more are held out"""
+    """the number of training examples; another `validation.sequences` examples are held out"""
 
 
 Corpus = Annotated[

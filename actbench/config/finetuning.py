@@ -35,7 +35,8 @@ WITHOUT_COEFFICIENTS: Mapping[str, str] = {
 RANDOM_BIAS = re.compile(r"random-bias:([1-9][0-9]{0,17})")
 EXAMPLE = "random-bias:117"  # as in RAFT's code
 SWAP_SETTINGS = ("activation_whiten", "activation_clip_apart")  # on by default where the activation was swapped in
-COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay", *SWAP_SETTINGS)  # matter where coefficients learn
+# These settings have an effect only if the coefficients are trained.
+COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay", *SWAP_SETTINGS)
 WHITENED_LR = 1e-3  # the default learning rate of whitened coefficients
 UNCLIPPED = {"clip_norm": None}  # the value for runs whose record lacks this setting
 
@@ -63,65 +64,69 @@ class FinetuneSettings(Section):
     """Settings to fine-tune a model on one task. Epochs, batch, `lr` and patience follow RAFT's low-data setup."""
 
     train_size: Positive | None = None
-    """training examples; null: all"""
+    """the number of training examples; null: all"""
     tune: Annotated[str, AfterValidator(_known_mode)] = FULL
     """[which parameters are trained](#which-parameters)"""
     protocol: Literal["raft", "official"] = "raft"
-    """the data that selects the epoch. `raft`: part of the training set. `official`: the reported development set"""
+    """the data on which the best epoch is selected (the selection set). `raft`: a held-out part of the training set.
+    `official`: the development set, on which the score is also reported"""
     keep_weights: bool = False
-    """keeps the fine-tuned model; a run that finished without it is trained again"""
+    """saves the fine-tuned weights; a run that finished without saving them is trained again"""
     epochs: Positive = 20
-    """at most; on all of SQuAD the default is 10"""
+    """the maximum number of epochs; on the full SQuAD training set the default is 10"""
     batch_size: Positive = 32
     """examples per step"""
     accumulate: Positive | None = None
-    """micro-batches per step; null: one on a GPU, on a CPU as many as keep memory low. Another number gives other
-    dropout masks"""
+    """gradient accumulation: micro-batches per step. null: one on a GPU, and on a CPU enough to keep memory low.
+    Changing it changes the dropout masks"""
     length: Annotated[Integer, Field(ge=8)] = 128
-    """tokens; at most as many as the model was pre-trained on, or as its recipe's `finetuning.length`. For a
-    table with longer rows, that maximum takes the place of this default"""
+    """the maximum sequence length in tokens. It cannot exceed the model's pre-training length, or its recipe's
+    `finetuning.length`. For a table with longer rows, that upper limit replaces this default"""
     lr: PositiveFloat = 5e-5
     """peak learning rate of the weights. A GPT has [another default](tasks.md#a-gpt), and the recipe's `finetuning.lr`
-    takes the place of either"""
+    overrides either default"""
     activation_lr: PositiveFloat | None = None
-    """of the activations' coefficients; null: 1e-3 if they are whitened, else `lr` times the activation's own
-    multiplier, mostly 1"""
+    """learning rate of the activations' coefficients (their trainable parameters); null: 1e-3 if they are whitened,
+    otherwise `lr` times the activation's own multiplier, which is usually 1"""
     activation_whiten: bool | None = None
-    """trains the coefficients in [whitened coordinates](recipes.md#whitening-and-clipping-apart); null: if the
-    activation was swapped into a trained model"""
+    """trains the coefficients in [whitened coordinates](recipes.md#whitening-and-clipping-apart), a form of
+    preconditioning; null: on if the activation was swapped into a trained model"""
     activation_clip_apart: bool | None = None
-    """clips their gradient separately from the weights'; null: if the activation was swapped in"""
+    """separate gradient clipping: clips the coefficients' gradient separately from the weights'; null: on if the
+    activation was swapped into a trained model"""
     weight_decay: NonNegativeFloat = 0.1
-    """of matrices"""
+    """weight decay of the weight matrices"""
     activation_weight_decay: NonNegativeFloat | None = None
-    """of the coefficients; null: the activation's own, mostly 0"""
+    """weight decay of the coefficients; null: the activation's own default, usually 0"""
     warmup_fraction: Fraction = 0.0
-    """share of the steps; a linear decay follows"""
+    """the fraction of the steps used for learning-rate warm-up; a linear decay follows"""
     clip_norm: PositiveFloat | None = 1.0
-    """limit of the gradient's norm, as in BERT's code, RAFT's and Hugging Face's Trainer; null: none"""
+    """the maximum gradient norm, as in the code of BERT, RAFT and Hugging Face's Trainer; null: no clipping"""
     eps: PositiveFloat = 1e-8
-    """of AdamW; RAFT's code has 1e-6"""
+    """AdamW's epsilon; RAFT's code uses 1e-6"""
     eps_before_bias_correction: bool = False
-    """adds `eps` before Adam's bias correction, as RAFT's code does; early steps are then smaller"""
+    """adds `eps` before Adam's bias correction, like RAFT's code; early steps are then smaller"""
     patience: Positive | None = 10
-    """stops after this many epochs with no better score on the selection set; null: never"""
+    """early stopping: stops after this many epochs without a better score on the selection set; null: never"""
     precision: Literal["auto", "fp32", "bf16"] = "auto"
     """`auto`: bf16 where it is faster"""
     compile: Literal["auto", "always", "never"] = "auto"
-    """`auto`: on a CPU, for long runs of wide models"""
+    """whether to use `torch.compile`. `auto`: only on a CPU, for long runs of wide models"""
     logger: Literal["tensorboard", "wandb", "mlflow"] | None = None
-    """logs into each run's folder. Trackio is unsupported: it allows one run per process"""
+    """an additional logger, which writes into each run's folder. Trackio is unsupported because it allows only one run
+    per process"""
     checkpoint_activations: bool = False
-    """recomputes each block in the backward pass: less memory, more time, identical results"""
+    """activation (gradient) checkpointing: recomputes each block in the backward pass. It uses less memory and more
+    time, with identical results"""
 
     @property
     def switched_off(self) -> set[str]:
-        """The SWAP_SETTINGS that are off. A run's name and record leave them out, like those of runs without them."""
+        """The SWAP_SETTINGS that are off. They are omitted from a run's name and record, as if they did not exist."""
         return {name for name in SWAP_SETTINGS if not getattr(self, name)}
 
 
 def with_swap_defaults(settings: S, *, swapped: bool, coefficients_learn: bool) -> S:
-    """Decides the SWAP_SETTINGS, and whitened coefficients' learning rate. A setting without effect is off."""
+    """Resolves the SWAP_SETTINGS and the learning rate of whitened coefficients. Settings with no effect are off."""
     whiten = swapped if settings.activation_whiten is None else settings.activation_whiten
     clip_apart = swapped if settings.activation_clip_apart is None else settings.activation_clip_apart
     changes: dict[str, Any] = {
@@ -137,19 +142,19 @@ class SquadSettings(FinetuneSettings):
     """How a pre-trained BERT is fine-tuned on SQuAD: learning rates and epochs are RAFT's, windows are BERT's."""
 
     length: Annotated[Integer, Field(ge=16)] = 384
-    """tokens of a window; a longer text is read in several"""
+    """tokens per window; a longer context is split into several windows"""
     lr: PositiveFloat = 1e-4
-    """peak learning rate of the weights; the recipe's `finetuning.lr` takes the place of this default"""
+    """peak learning rate of the weights; the recipe's `finetuning.lr` overrides this default"""
     activation_lr: PositiveFloat | None = 5e-4
-    """of the activations' coefficients"""
+    """learning rate of the activations' coefficients"""
     max_query_length: Positive = 64
-    """tokens of a question; at most half of a window"""
+    """the maximum length of a question in tokens; at most half of a window"""
     doc_stride: Positive = 128
-    """tokens from one window to the next; at most half of the text that a window holds"""
+    """the stride between windows in tokens; at most half of the context tokens that fit into a window"""
     n_best_size: Positive = 20
     """top start and end positions per window considered for an answer"""
     max_answer_length: Positive = 30
-    """tokens of an answer"""
+    """the maximum length of an answer in tokens"""
 
     @model_validator(mode="before")
     @classmethod
@@ -165,7 +170,7 @@ def _not_empty(values: tuple[V, ...]) -> tuple[V, ...]:
     return values
 
 
-Values = Annotated[Several[V], AfterValidator(_not_empty)] | None  # None: no axis of the grid
+Values = Annotated[Several[V], AfterValidator(_not_empty)] | None  # None: the setting is not searched
 
 
 class FinetuneGrid(Section):
@@ -203,7 +208,7 @@ class FinetuneGrid(Section):
 
 
 class SquadGrid(FinetuneGrid):
-    """The same for SQuAD's settings."""
+    """A `FinetuneGrid` that also has SQuAD's settings."""
 
     length: Values[Annotated[Integer, Field(ge=16)]] = None
     max_query_length: Values[Positive] = None

@@ -1,6 +1,6 @@
-"""The body of `Recipe.identity`: the part of a run's name that its recipe decides.
+"""Implements `Recipe.identity`: the recipe's contribution to the hash in a run's name.
 
-training/identity.py adds the hashes of the data and of the user's code, and makes the name.
+training/identity.py adds the hashes of the data and of the user's code, and builds the name.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ def recipe_identity(recipe: Recipe) -> dict[str, Any]:
     if recipe.start and recipe.start.skipped_sequences:
         identity["start"]["skipped_sequences"] = recipe.start.skipped_sequences
 
-    # Two recipes may write one placement in different ways, so every slot is listed.
+    # Two recipes may describe the same activations with different overrides, so every slot is listed.
     placed = placement(recipe.model)
     model = identity.setdefault("model", {})
     model.pop("activation_overrides", None)
-    model.pop("activation_scale", None)  # the constants that it found are listed instead
+    model.pop("activation_scale", None)  # the resulting scale constants are listed instead
     model["activation"] = {slot: _activation_identity(spec) for slot, spec in placed.items()}
 
     optimizer = identity.setdefault("optimizer", {})
@@ -65,7 +65,7 @@ def _activation_identity(spec: ActivationSpec) -> dict[str, Any]:
 
 
 def _keep_released_names(model: dict[str, Any], recipe: Recipe) -> None:
-    """Edits the model's identity, so that a run keeps the name that a release gave it unless its result has changed."""
+    """Edits the model's identity so that a run keeps its name from earlier releases, unless its result has changed."""
     if isinstance(recipe.model, GptSection) and recipe.model.moe:
         moe = recipe.model.moe
         model["moe"].pop("load_balance_over", None)  # "micro_batch" was the default once

@@ -1,6 +1,6 @@
 """The `model` section of a recipe: the sizes of a BERT or a GPT, and which activation each slot holds.
 
-A slot is a place in the model that holds an activation: "layers.0" is the first feed-forward block, "pooler" BERT's.
+A slot is an activation site: "layers.0" is the first feed-forward block, and "pooler" is BERT's pooler.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from actbench.config.section import Integer, NonNegativeFloat, Positive, Positiv
 MAX_LAYERS = 10_000
 MIN_LOCAL_HEAD = 8  # a narrower head has one fast rotary frequency, whose period cannot single out a position
 NO_FEED_FORWARD = "layout hybrid has no feed-forward blocks"
-UNUSED_WIDTH = 1  # the `d_ff` of a model without them
+UNUSED_WIDTH = 1  # the placeholder `d_ff` of a model without feed-forward blocks
 
 
 def layers_text(numbers: Iterable[int]) -> str:
-    """Layers in their shortest form: "0,4-6" for [4, 6, 5, 0]."""
+    """Formats layer numbers compactly: "0,4-6" for [4, 6, 5, 0]."""
     ranges: list[list[int]] = []  # [first, last]
     for number in sorted(set(numbers)):
         if ranges and ranges[-1][1] == number - 1:
@@ -51,12 +51,12 @@ def _normalised_layers(value: object) -> str | None:
 
 
 class MatchedScale(Section):
-    """The constants of c f(k x), which `model.activation_scale: matched` finds."""
+    """The constants of c f(k x), as computed for `model.activation_scale: matched`."""
 
     input: PositiveFloat
-    """k"""
+    """k, the input scale"""
     output: PositiveFloat
-    """c"""
+    """c, the output scale"""
 
 
 class ActivationSpec(BaseModel):
@@ -75,7 +75,7 @@ class ActivationSpec(BaseModel):
 
     @property
     def is_block(self) -> bool:
-        """Whether it is a user's module in the place of the whole feed-forward block."""
+        """Whether this is a user's module that replaces the whole feed-forward block."""
         return is_block(self.options)
 
     @property
@@ -85,12 +85,12 @@ class ActivationSpec(BaseModel):
 
 
 class Selector(Section):
-    """Some of the model's slots, by exactly one of `layers` and `slot`."""
+    """Selects activation sites (slots) of the model, by exactly one of `layers` and `slot`."""
 
     layers: Annotated[str | None, BeforeValidator(_normalised_layers)] = None
-    """counted from 0: `8-11`, `0,4-6`, `3` or `[0, 4]`"""
+    """layer indices, counted from 0: `8-11`, `0,4-6`, `3` or `[0, 4]`"""
     slot: str | None = None
-    """`pooler`, or a layer as in `layers.3`"""
+    """one activation site: `pooler`, or a layer as in `layers.3`"""
 
     @model_validator(mode="after")
     def _one_selector(self) -> Selector:
@@ -100,12 +100,12 @@ class Selector(Section):
 
     @model_serializer(mode="wrap")
     def _without_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """A key that an override leaves out is inherited, so its default must not be written."""
+        """Serialises only the keys that were set, because an override inherits the keys that it omits."""
         return {key: value for key, value in dict(write(self)).items() if key in self.model_fields_set}
 
 
 class ActivationOverride(Selector):
-    """Another activation in some slots; every key that is not named here is an option of that activation."""
+    """A different activation for the selected slots. Every key not listed here is an option of that activation."""
 
     model_config = ConfigDict(frozen=True, extra="allow", strict=True)
     name: str
@@ -118,25 +118,27 @@ class ActivationOverride(Selector):
 
 
 class MoeSection(Section):
-    """Experts in the place of every feed-forward block, as in OLMoE (Muennighoff et al. 2024, arXiv 2409.02060)."""
+    """A mixture of experts in every feed-forward block, as in OLMoE (Muennighoff et al. 2024, arXiv 2409.02060)."""
 
     experts: Positive = 64
     """number of experts"""
     top_k: Positive = 8
-    """experts that serve each token; no token is dropped"""
+    """active experts per token; routing is dropless"""
     d_expert: Positive
-    """width of an expert with GELU, in place of `d_ff`; matched for other activations"""
+    """hidden width of an expert with GELU, instead of `d_ff`; adjusted for other activations to match its size"""
     load_balance: NonNegativeFloat = 0.01
-    """weight of the load-balancing loss, E Σ f p"""
+    """weight of the load-balancing loss E Σ f p, for E experts with token fractions f and mean router probabilities
+    p"""
     load_balance_over: Literal["step", "micro_batch"] = "step"
-    """the tokens over which f and p are taken. `step`: the whole step; with `batch.accumulate` this costs another
-    forward pass. `micro_batch`: one micro-batch, as in megablocks"""
+    """the tokens over which f and p are computed. `step`: the whole batch, which costs an extra forward pass with
+    `batch.accumulate`. `micro_batch`: each micro-batch, as in megablocks"""
     router_z: NonNegativeFloat = 0.001
-    """weight of the mean squared logsumexp of the router's logits, divided by `top_k`"""
+    """weight of the router z-loss: the mean squared logsumexp of the router's logits, divided by `top_k`"""
     normalize_top_k: bool = False
-    """whether the weights of a token's experts sum to 1"""
+    """renormalises the routing weights of each token's experts to sum to 1"""
     activation_sharing: Literal["layer", "expert"] = "layer"
-    """a layer's experts share one set of coefficients, as in PolyCom; `expert`: each has its own"""
+    """`layer`: a layer's experts share one set of activation coefficients, as in PolyCom; `expert`: each expert has its
+    own"""
 
     @model_validator(mode="after")
     def _enough_experts(self) -> MoeSection:
@@ -151,27 +153,30 @@ class ModelSection(Section):
     n_layers: Annotated[Integer, Field(gt=0, le=MAX_LAYERS)]
     """number of layers"""
     d_model: Positive
-    """width; a multiple of `n_heads`"""
+    """model width (hidden size); a multiple of `n_heads`"""
     n_heads: Positive
-    """attention heads"""
+    """number of attention heads"""
     d_ff: Positive
-    """width of a feed-forward block with GELU; see [Matched size](#matched-size)"""
+    """hidden width of a feed-forward block with GELU; for other activations, see [Matched size](#matched-size)"""
     dropout: Annotated[float, Field(ge=0, lt=1)] = 0.1
-    """probability, everywhere"""
+    """dropout probability, the same for every dropout layer"""
     activation: ActivationSpec = ActivationSpec(name="gelu")
-    """of every feed-forward block; [Activations](activations.md) lists the options. With `replaces_block: true`
-    it names [a whole block](your-own-activation.md#a-whole-block)"""
+    """the activation of every feed-forward block; [Activations](activations.md) lists the options. With
+    `replaces_block: true` it names a module that replaces [the whole block](your-own-activation.md#a-whole-block)"""
     activation_overrides: Several[ActivationOverride] = ()
-    """[where it differs](#which-activation-goes-where)"""
+    """[other activations for individual layers](#which-activation-goes-where) or for the pooler"""
     ffn_width: Literal["matched", "matched_flops", "fixed"] = "matched"
-    """see [Matched size](#matched-size)"""
+    """how the feed-forward width is [adjusted to the activation](#matched-size). `matched`: the same parameter count as
+    with GELU; `matched_flops`: the same FLOPs; `fixed`: always `d_ff`"""
     activation_scale: Literal["as_written", "matched"] = "as_written"
-    """`matched`: each block's activation f becomes c f(k x), [at GELU's scale](#matched-scale)"""
+    """`as_written`: unscaled. `matched`: [scale-matched to GELU](#matched-scale), so each block's activation f becomes
+    c f(k x)"""
     attention: Literal["softmax", "based", "rebased"] = "softmax"
     """the function that turns scores into [attention weights](attention.md)"""
     attention_start: Literal["random", "local", "local_and_matching"] = "random"
-    """`local`: each head [starts by looking at a neighbour](#attention-that-starts-local); for a BERT with rotary
-    positions. `local_and_matching`: half of them [look for equal tokens](#a-bert-that-compares-two-texts) instead"""
+    """the attention initialisation. `random`: the default init. `local`: local-attention init, in which each head
+    [initially attends to a neighbouring token](#attention-that-starts-local); for a BERT with rotary positions.
+    `local_and_matching`: half of the heads [attend to identical tokens](#a-bert-that-compares-two-texts) instead"""
     init_std: PositiveFloat | Literal["small"] = 0.02
     """standard deviation of the initial weights; `small`: sqrt(2 / (5 `d_model`)), as in PolyCom's code"""
 
@@ -189,7 +194,7 @@ class ModelSection(Section):
             return self
         d_head = self.d_model // self.n_heads
         if not isinstance(self, BertSection):
-            need = "a BERT: no decoder has both rotary positions and biases"
+            need = "a BERT: no GPT layout has both rotary positions and biases"
         elif not self.rotary:
             need = "positions: rotary"
         elif self.attention != "softmax":
@@ -210,7 +215,7 @@ class ModelSection(Section):
 
     @property
     def activation_name(self) -> str:
-        """What studies and reports call the model: its activation or, without feed-forward blocks, its attention."""
+        """The name in studies and reports: the activation, or the attention if there are no feed-forward blocks."""
         return self.activation.name if self.has_feed_forward else self.attention
 
     @property
@@ -220,7 +225,7 @@ class ModelSection(Section):
 
     @property
     def rotary(self) -> bool:
-        """Whether positions are rotations of queries and keys."""
+        """Whether the model uses rotary position embeddings (RoPE)."""
         raise NotImplementedError
 
 
@@ -228,24 +233,27 @@ class BertSection(ModelSection):
     """A BERT-style encoder trained on masked tokens (Devlin et al. 2019). Its pooler's activation is tanh."""
 
     family: Literal["bert"]
-    """an encoder trained on masked tokens"""
+    """a BERT-style encoder, trained by masked language modelling"""
     positions: Literal["learned", "rotary"] = "learned"
-    """as in BERT; `rotary`: in attention, with which a small BERT learns much sooner"""
+    """position embeddings. `learned`: absolute, as in BERT; `rotary`: RoPE, with which a small BERT learns much
+    sooner"""
     norm_placement: Literal["post", "deepnet", "pre"] = "post"
-    """`deepnet`: post with x · (2N)^(1/4) + f(x), which RAFT uses"""
+    """`post`: post-LN, as in BERT; `pre`: pre-LN; `deepnet`: post-LN of x · (2N)^(1/4) + f(x) for N layers (DeepNorm),
+    which RAFT uses"""
     norm_eps: PositiveFloat = 1e-12
-    """of every LayerNorm"""
+    """epsilon of every LayerNorm"""
     mask_fraction: Annotated[float, Field(gt=0, lt=1)] = 0.15
-    """share of the tokens that are predicted"""
+    """the masking probability: the fraction of tokens that are predicted"""
     ffn_in_std: PositiveFloat | Literal["matched", "as_released"] = "matched"
-    """initial standard deviation of the feed-forward input weights. `matched`: as for the other weights. `as_released`:
-    linear layers start as in RAFT's code, smaller before `raf`, so a pair differs in more than the activation"""
+    """initial standard deviation of the feed-forward up projection. `matched`: the same as for the other weights.
+    `as_released`: linear layers are initialised as in RAFT's released code, with smaller weights before `raf`, so
+    paired runs differ in more than the activation"""
     embedding_norm: bool = True
     """LayerNorm after the embeddings; RAFT's released code has none"""
     head_gelu: Literal["erf", "tanh"] = "erf"
-    """GELU of the masked-language-model head: exact, or the formula with `tanh`"""
+    """the GELU in the masked-language-model head: exact (`erf`), or the `tanh` approximation"""
     pooling: Literal["cls", "mean"] = "cls"
-    """what the pooler reads in fine-tuning: the state of `[CLS]`, as in BERT, or the mean over all tokens"""
+    """the pooler's input in fine-tuning: the hidden state of `[CLS]`, as in BERT, or the mean over all tokens"""
 
     @property
     def rotary(self) -> bool:
@@ -262,29 +270,32 @@ class GptSection(ModelSection):
     """A GPT-style decoder."""
 
     family: Literal["gpt"]
-    """a decoder"""
+    """a GPT-style decoder, trained by next-token prediction"""
     layout: Literal["gpt2", "llama", "hybrid"] = "llama"
-    """`llama`: rotary positions, RMSNorm, no biases; `gpt2`: learned positions, LayerNorm, biases; `hybrid`:
-    [convolution and attention in turn](attention.md#associative-recall), without feed-forward blocks"""
+    """the architecture. `llama`: rotary positions, RMSNorm, no biases; `gpt2`: learned positions, LayerNorm, biases;
+    `hybrid`: [alternating convolution and attention layers](attention.md#associative-recall), without feed-forward
+    blocks"""
     n_kv_heads: Positive | None = None
     """`llama` only. Key/value heads for grouped-query attention; null: `n_heads`"""
     qk_norm: bool = False
     """`llama` only. RMSNorm of all queries and of all keys before they are split into heads, as in OLMoE"""
     recency_bias: bool = False
-    """`llama` only. [Attention prefers recent tokens](#attention-that-prefers-recent-tokens)"""
+    """`llama` only. Adds an ALiBi-style bias, so that [attention prefers recent
+    tokens](#attention-that-prefers-recent-tokens)"""
     copying_heads: Annotated[Integer, Field(ge=0)] = 0
-    """`llama` only. So many heads of each layer [copy from the context](#a-decoder-that-copies)"""
+    """`llama` only. The number of heads per layer that are set up as induction heads, to [copy from the
+    context](#a-decoder-that-copies)"""
     moe: MoeSection | None = None
     """`llama` only. A [mixture of experts](#mixtures-of-experts) in place of every feed-forward block"""
     norm_eps: PositiveFloat = 1e-5
-    """of every norm"""
+    """epsilon of every normalisation layer"""
     rope_theta: PositiveFloat = 10000.0
-    """`llama` only. Base of the rotary positions' wavelengths"""
+    """`llama` only. The base of the rotary position embeddings (RoPE)"""
     tie_embeddings: bool = True
-    """embeddings and logits share a matrix"""
+    """weight tying: the input embeddings and the output layer share one matrix"""
     init_outputs: Literal["scaled", "same", "zero"] = "scaled"
-    """divides the initial residual output projections by sqrt(2 `n_layers`), as in GPT-2; `same`: no scaling, as in
-    OLMoE; `zero`: they start at zero, so every block starts as the identity"""
+    """initialisation of the residual output projections. `scaled`: divided by sqrt(2 `n_layers`), as in GPT-2; `same`:
+    not scaled, as in OLMoE; `zero`: zero-init, so every block starts as the identity"""
 
     @property
     def rotary(self) -> bool:
@@ -341,15 +352,15 @@ class GptSection(ModelSection):
         elif self.attention != "softmax":
             need = f"attention: softmax, not {self.attention}"
         elif self.n_kv_heads not in (None, self.n_heads):
-            need = "n_kv_heads: null, since each has keys of its own"
+            need = "n_kv_heads: null, since each copying head needs its own keys"
         elif self.qk_norm:
-            need = "qk_norm: false, since that norm would undo their start"
+            need = "qk_norm: false, since that norm would undo their initialisation"
         else:
             return self
         raise ValueError(f"copying_heads {self.copying_heads} needs {need} (copying_heads: 0 switches them off)")
 
     def _changed(self, *keys: str) -> str:
-        """Names those of the keys that are not at their defaults."""
+        """Returns the names of the given keys that are not at their defaults, joined by "and"."""
         return " and ".join(key for key in keys if getattr(self, key) != type(self).model_fields[key].default)
 
 

@@ -1,4 +1,4 @@
-"""The `optimizer` and `schedule` sections of a recipe: how the weights and the activations' coefficients learn."""
+"""The `optimizer` and `schedule` sections of a recipe: how weights and activation coefficients are trained."""
 
 from __future__ import annotations
 
@@ -11,24 +11,29 @@ from actbench.config.section import Fraction, NonNegativeFloat, Positive, Positi
 
 
 class ActivationOptimizer(Section):
-    """How the activations' own coefficients learn."""
+    """Optimiser settings for the activations' coefficients (their trainable parameters)."""
 
     lr: PositiveFloat | None = None
-    """their learning rate"""
+    """learning rate of the activations' coefficients (their trainable parameters)"""
     lr_multiplier: PositiveFloat | None = None
-    """or their rate relative to `optimizer.lr`; null: the activation's own, mostly 1"""
+    """instead of `lr`: the coefficients' learning rate as a multiple of `optimizer.lr`; null: the activation's own
+    default, usually 1"""
     weight_decay: NonNegativeFloat | None = None
-    """null: the activation's own (not an `inner` one's), mostly 0"""
+    """weight decay of the coefficients; null: the activation's own default (not that of an `inner` activation), usually
+    0"""
     schedule: Literal["same", "constant"] = "same"
-    """`constant`: flat after the warm-up, as in RAFT"""
+    """the coefficients' learning-rate schedule. `same`: that of the weights; `constant`: constant after the warm-up, as
+    in RAFT"""
     frozen: bool = False
     """the coefficients are not trained"""
     unfreeze_after: Positive | None = None
-    """steps for which they stay frozen"""
+    """keeps the coefficients frozen for this many steps, and then trains them"""
     whiten: bool = False
-    """trains them in [whitened coordinates](#whitening-and-clipping-apart); on by default after a swap"""
+    """trains the coefficients in [whitened coordinates](#whitening-and-clipping-apart), a form of preconditioning; on
+    by default if the activation was swapped into a trained model"""
     clip_apart: bool = False
-    """clips their gradient by its own norm, apart from the weights'; on by default after a swap"""
+    """separate gradient clipping: clips the coefficients' gradient by its own norm, separately from the weights'; on by
+    default if the activation was swapped into a trained model"""
 
     @model_validator(mode="after")
     def _no_contradiction(self) -> ActivationOptimizer:
@@ -42,7 +47,7 @@ ALTERNATIVES = (("lr", "lr_multiplier"), ("frozen", "unfreeze_after"))
 
 
 class ActivationOptimizerOverride(Selector, ActivationOptimizer):
-    """How the coefficients of some slots learn, where that differs; keys that are left out are inherited."""
+    """Optimiser settings for the coefficients of the selected slots. Omitted keys are inherited."""
 
     @model_validator(mode="after")
     def _not_empty(self) -> ActivationOptimizerOverride:
@@ -68,27 +73,27 @@ class OptimizerSection(Section):
     """AdamW (Loshchilov & Hutter 2019), alone or with Muon (Jordan et al. 2024)."""
 
     kind: Literal["adamw", "muon"] = "adamw"
-    """`muon`: [Muon](#muon) for the matrices of the blocks, and AdamW for everything else"""
+    """`muon`: [Muon](#muon) for the weight matrices of the Transformer blocks, and AdamW for everything else"""
     lr: PositiveFloat = 1e-3
     """peak learning rate"""
     muon_lr: PositiveFloat | None = None
     """peak learning rate of Muon, whose steps are scaled to the size of AdamW's; null: `lr`"""
     muon_momentum: Beta = 0.95
-    """with kind `muon`. A training of a few hundred steps does better with less"""
+    """Muon's momentum, with `kind: muon`. Runs of a few hundred steps do better with a lower value"""
     betas: Annotated[tuple[Beta, Beta], Strict(False)] = (0.9, 0.98)
-    """of AdamW"""
+    """AdamW's betas"""
     eps: PositiveFloat = 1e-8
-    """of AdamW"""
+    """AdamW's epsilon"""
     eps_before_bias_correction: bool = False
-    """adds `eps` before Adam's bias correction, as the AdamW of `transformers` 4 does; early steps are then smaller"""
+    """adds `eps` before Adam's bias correction, like the AdamW of `transformers` 4; early steps are then smaller"""
     weight_decay: NonNegativeFloat = 0.01
-    """of matrices"""
+    """weight decay of the weight matrices"""
     clip_norm: PositiveFloat | None = 1.0
-    """limit of the gradient's norm; null: none"""
+    """the maximum gradient norm; null: no gradient clipping"""
     activation: ActivationOptimizer = ActivationOptimizer()
-    """[the activations' own coefficients](#coefficients)"""
+    """optimiser settings for [the activations' coefficients](#coefficients)"""
     activation_overrides: Several[ActivationOptimizerOverride] = ()
-    """the same for some slots, where it differs"""
+    """overrides of `activation` for individual layers or for the pooler"""
 
     @model_validator(mode="after")
     def _muon_lr_needs_muon(self) -> OptimizerSection:
@@ -98,11 +103,11 @@ class OptimizerSection(Section):
 
 
 class ScheduleSection(Section):
-    """The learning rate over training."""
+    """The learning-rate schedule."""
 
     kind: Literal["linear", "cosine", "constant"] = "linear"
-    """its shape after a linear warm-up"""
+    """the shape of the learning-rate schedule after a linear warm-up"""
     warmup_fraction: Fraction = 0.01
-    """share of the budget"""
+    """the fraction of the budget used for warm-up"""
     final_fraction: Fraction = 0.0
-    """share of the peak rate at the end"""
+    """the final learning rate, as a fraction of the peak learning rate"""

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 LAYER = "layers."
 EXPERT = ".expert."  # in slot names, where each expert of a layer has its own coefficients
 POOLER = "pooler"
-POOLER_DEFAULT = ActivationSpec(name="tanh")  # BERT's
+POOLER_DEFAULT = ActivationSpec(name="tanh")  # as in BERT
 
 Spec = TypeVar("Spec", ActivationSpec, ActivationOverride)
 
@@ -40,7 +40,7 @@ def activation_spec(text: str) -> ActivationSpec:
 
 
 def slot_names(family: str, n_layers: int) -> list[str]:
-    """Every slot of a model: its layers', then a BERT's pooler."""
+    """Returns the names of a model's slots: one per layer, followed by the pooler for a BERT."""
     slots = [f"{LAYER}{i}" for i in range(n_layers)]
     if family == "bert":
         slots.append(POOLER)
@@ -48,7 +48,7 @@ def slot_names(family: str, n_layers: int) -> list[str]:
 
 
 def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
-    """The activation of every slot, in the model's order. Raises BadInput when an override names no slot."""
+    """Returns each slot's activation, in the model's order. Raises BadInput if an override names a missing slot."""
     placed = written_placement(model)
     for index, (slot, spec) in enumerate(placed.items()):
         if keys := per_layer(spec.options):
@@ -70,17 +70,17 @@ def written_placement(model: BertSection | GptSection) -> dict[str, ActivationSp
 
 
 def is_scaled(model: BertSection | GptSection) -> bool:
-    """Whether matching has changed any of the model's activations. It leaves GELU as it is."""
+    """Whether scale matching has changed any of the model's activations. It never changes GELU."""
     return any(spec.matched_scale for spec in placement(model).values())
 
 
 def has_custom_block(model: BertSection | GptSection) -> bool:
-    """Whether a user's module takes the place of any feed-forward block."""
+    """Whether a user's module replaces any feed-forward block."""
     return any(spec.is_block for spec in placement(model).values())
 
 
 def coefficient_settings(section: OptimizerSection, slots: Sequence[str]) -> dict[str, ActivationOptimizer]:
-    """The optimiser settings of every slot's coefficients. Raises BadInput when an override names no slot."""
+    """Returns the optimiser settings of each slot's coefficients. Raises BadInput for an override of a missing slot."""
     by_slot = dict.fromkeys(slots, section.activation)
     for override in section.activation_overrides:
         for slot in selected_slots(override, slots):
@@ -89,7 +89,7 @@ def coefficient_settings(section: OptimizerSection, slots: Sequence[str]) -> dic
 
 
 def selected_slots(selector: Selector, slots: Sequence[str]) -> list[str]:
-    """The slots that a selector names. Raises BadInput, its key "layers" or "slot", when the model lacks one."""
+    """Returns the slots that a selector names. Raises BadInput, with the key "layers" or "slot", for a missing one."""
     n_layers = sum(slot.startswith(LAYER) for slot in slots)
     hint = f"the model has layers 0-{n_layers - 1}"
     if selector.layers is not None:
@@ -135,7 +135,7 @@ def short_name(activation: str) -> str:
 
 
 def as_label(text: str) -> str:
-    """The report label "raf (init=relu)" for "raf(init='relu')". A label or a bare name stays as it is."""
+    """Converts "raf(init='relu')" to the report label "raf (init=relu)". A label or a bare name is unchanged."""
     if not re.search(r"\S\(", text):  # a label has a space before its parenthesis
         return text
     with suppress(BadInput):
@@ -152,9 +152,9 @@ def as_label(text: str) -> str:
 
 
 def spelt_as_in_runs(label: str, activations: Collection[str]) -> str:
-    """The name or label as runs with these activations spell it: "raf (init=relu)" for "RAF (init=relu)".
+    """Respells a name or label to match the runs' `activations`: "RAF (init=relu)" becomes "raf (init=relu)".
 
-    A user's own activation is found only by its exact name, and then it is preferred to a built-in one.
+    A user's own activation matches only by its exact name, and then takes precedence over a built-in one.
     """
     name = re.split(r" *[(#]", label, maxsplit=1)[0]
     if name in map(short_name, activations):
@@ -168,7 +168,10 @@ def activation_in_label(label: str) -> str:
 
 
 def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
-    """The files of the recipe's own activations, or their contents, keyed by their copy's path in the run's folder."""
+    """Returns the source files of the recipe's custom activations, as paths or contents.
+
+    Each key is the path of the file's copy in the run's folder.
+    """
     files: dict[str, Path | bytes] = {}
     for spec in (recipe.model.activation, *(override.spec for override in recipe.model.activation_overrides)):
         if kept := _kept_sources(spec.name, spec.options):
@@ -177,7 +180,7 @@ def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
 
 
 def _kept_sources(name: str, options: dict[str, Any]) -> Sources | None:
-    """What a run keeps of the activation; None for one that is known by its name."""
+    """Returns the source files that a run stores for the activation; None for a registered activation."""
     return sources(name, options) if source_file(name) or is_import_path(name) else None
 
 
@@ -208,10 +211,11 @@ def with_copied_files(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:
 
 
 def find_copy(name: str, copy: Callable[[str], Path]) -> str:
-    """One activation's recorded name, with the path that `copy` gives for its file.
+    """Returns a recorded activation name with its file replaced by the path that `copy` gives for that file.
 
-    Raises BadInput for an import path, and for parentheses, which could hide one. No run records either, and importing
-    it would run code that nobody has trusted. Nor is a missing plug-in's "RAF" taken for the built-in raf.
+    Raises BadInput for an import path, and for a name with parentheses, which could hide an import path. No run records
+    either, and importing it would execute untrusted code. A missing plug-in's "RAF" also raises, instead of being taken
+    for the built-in raf.
     """
     if is_import_path(name) or name_and_options(name)[0] != name:
         raise BadInput(Problem(f"the run's activation '{name}' is neither installed as a plug-in nor kept in the run"))
@@ -232,6 +236,6 @@ def _with_specs(recipe: Recipe, change: Callable[[Any], Any]) -> Recipe:
 
 
 def path_in_run(file: Path) -> str:
-    """A recorded file's path in the run's folder, which it cannot lead out of."""
+    """Returns a recorded file's path relative to the run's folder. The path cannot escape that folder."""
     is_in_folder = len(file.parts) > 1 and COPY.fullmatch(file.parts[0]) and ".." not in file.parts
     return file.as_posix() if is_in_folder else file.name

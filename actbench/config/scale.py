@@ -1,6 +1,6 @@
 """Resolves `model.activation_scale: matched` into the two constants of each feed-forward block's activation.
 
-The constants are part of the resolved recipe. So a run records them, is named by them, and is loaded with them.
+The constants are part of the resolved recipe, so they are recorded with a run, hashed into its name, and restored.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def with_matched_scales(model: BertSection | GptSection) -> BertSection | GptSection:
-    """The model with the constants that bring its blocks' activations to GELU's scale. The pooler stays as it is."""
+    """Returns the model with the constants that scale-match its activations to GELU. The pooler is unchanged."""
 
     def matched(spec: Spec) -> Spec:
         k, c = _match(model, spec.name, spec.__pydantic_extra__ or {}).scale
@@ -35,7 +35,10 @@ def with_matched_scales(model: BertSection | GptSection) -> BertSection | GptSec
 def with_inherited_scales(
     model: BertSection | GptSection, parent: BertSection | GptSection
 ) -> BertSection | GptSection:
-    """The model with the parent's constants for every activation that it takes over: the weights were trained so."""
+    """Returns the model with the parent's scale constants for every activation that it inherits.
+
+    The parent's weights were trained with those constants.
+    """
     parents = [spec for slot, spec in written_placement(parent).items() if slot != POOLER]
 
     def inherited(spec: Spec) -> Spec:
@@ -48,7 +51,7 @@ def with_inherited_scales(
 
 
 def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
-    """Returns the activations of a matched model that cannot be matched in full: the reason for each, by its name."""
+    """Maps each activation of a scale-matched model that cannot be fully matched to the reason why."""
     if model.activation_scale != "matched":
         return {}
     specs = [spec for slot, spec in written_placement(model).items() if slot != POOLER]
@@ -57,7 +60,7 @@ def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
 
 
 def create_scaled(spec: ActivationSpec, width: int | None) -> Activation:
-    """A new module for an activation of a recipe, at its matched scale if it has one. Raises BadInput as `create`."""
+    """Creates a recipe's activation module, scale-matched if the spec has constants. Raises BadInput like `create`."""
     from actbench.activations.base import Scale
 
     activation = create(spec.name, width=width, **spec.options)
@@ -67,11 +70,14 @@ def create_scaled(spec: ActivationSpec, width: int | None) -> Activation:
 
 
 def input_std(model: BertSection | GptSection) -> float:
-    """The standard deviation of GELU's inputs in a new model: sums of `d_model` normalised numbers times weights."""
+    """Returns the standard deviation of GELU's inputs at initialisation.
+
+    Each input is a weighted sum of `d_model` normalised values.
+    """
     weight_std = model.weight_std
     if model.family == "bert" and isinstance(model.ffn_in_std, float):
         weight_std = model.ffn_in_std
-    elif model.family == "bert" and model.norm_placement == "deepnet":  # Xavier's, with DeepNet's gain
+    elif model.family == "bert" and model.norm_placement == "deepnet":  # Xavier init with DeepNet's gain
         weight_std = math.sqrt(2 / (model.d_model + model.d_ff)) * (8 * model.n_layers) ** -0.25
     return weight_std * math.sqrt(model.d_model)
 
@@ -83,14 +89,15 @@ def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) 
         return OF_BLOCK
     width = model.d_ff
     if get(name).whole_row and is_gated(get(name), options) and model.ffn_width != "fixed":
-        width = 2 * width // 3  # about that of its narrower block, on which a row-wise function may depend
+        width = 2 * width // 3  # roughly the gated block's width, on which a function of the whole vector may depend
     match = _cached_match(name, code_hash(name, options=options), json.dumps(options), width, input_std(model))
     if per_layer(options) and not match.caveat:
         return match._replace(caveat="it differs by layer, and all layers get the constants that match layer 0")
     return match
 
 
-@functools.cache  # a study asks for every seed and rate; `code` is in the key because a user may edit the file
+# A study calls this for every seed and learning rate. `code` is in the key because a user may edit the file.
+@functools.cache
 def _cached_match(name: str, code: str | None, options_json: str, near: int, std: float) -> Match:
     from actbench.activations.scale import match
 

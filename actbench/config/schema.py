@@ -42,14 +42,14 @@ __all__ = [
 
 
 class TokenizerSection(Section):
-    """A tokenizer trained on the training documents, or read from a file, which brings its vocabulary."""
+    """A tokenizer that is trained on the training documents, or loaded with its vocabulary from a file."""
 
     kind: Literal["wordpiece", "byte_bpe"] = "byte_bpe"
-    """a BERT needs `wordpiece`"""
+    """WordPiece or byte-level BPE; a BERT needs `wordpiece`"""
     vocab_size: Annotated[Integer, Field(ge=300)] = 8192
-    """of a tokenizer that is trained; at most 4,000,000"""
+    """vocabulary size, if the tokenizer is trained; at most 4,000,000"""
     lowercase: bool = True
-    """`wordpiece` only; a `vocab.txt` with capitals is never lower-cased"""
+    """lower-cases the text; `wordpiece` only. With a cased `vocab.txt`, the text is never lower-cased"""
     file: str | None = None
     """a `tokenizer.json`, `vocab.txt` or `encoder.json` to use instead of training one on the training documents"""
 
@@ -72,16 +72,18 @@ class BatchSection(Section):
     """The batch of one optimiser step."""
 
     sequences: Positive = 64
-    """sequences per step, on all devices together"""
+    """the global batch size: sequences per step, summed over all devices"""
     length: Annotated[Integer, Field(ge=8)] = 128
-    """tokens per sequence"""
+    """the sequence length in tokens"""
     accumulate: Positive = 1
-    """equal-sized micro-batches per step, to save memory; another number draws other dropout masks"""
+    """gradient accumulation: equal-sized micro-batches per step, to save memory. Changing it changes the dropout
+    masks"""
     separate_documents: bool = False
-    """a GPT's token attends to its own document only; needs a `byte_bpe` tokenizer"""
+    """document masking: in a GPT, each token attends only to its own document; needs a `byte_bpe` tokenizer"""
     echo: Fraction = 0.0
-    """share of the training sequences whose second part repeats pieces of the first. It teaches
-    [a BERT to compare](#a-bert-that-compares-two-texts), and [a decoder to copy](#a-decoder-that-copies)"""
+    """span-repetition augmentation: the fraction of training sequences whose second part repeats spans of the first. It
+    teaches [a BERT to compare two texts](#a-bert-that-compares-two-texts), and [a GPT to
+    copy](#a-decoder-that-copies)"""
 
     @model_validator(mode="after")
     def _micro_batches_are_equal(self) -> BatchSection:
@@ -91,64 +93,68 @@ class BatchSection(Section):
 
 
 class BudgetSection(Section):
-    """When training ends: exactly one of these."""
+    """The training length. Exactly one key must be set."""
 
     steps: Positive | None = None
     """optimiser steps"""
     tokens: Positive | None = None
     """training tokens"""
     minutes: PositiveFloat | None = None
-    """minutes of training, without validation, the first step and any other step that compiles"""
+    """minutes of training time, excluding validation, the first step and any other step that compiles"""
 
 
 def _files(value: Any) -> Any:
-    """A file or a list of files stands for a corpus of them."""
+    """Expands a file name or a list of file names into a `files` corpus."""
     return {"source": "files", "files": value} if isinstance(value, str | list) else value
 
 
 class ValidationSection(Section):
-    """Held-out documents, and how often and on how much of them to validate."""
+    """The validation split, and how often and on how much of it the model is evaluated."""
 
     fraction: Annotated[float, Field(gt=0, lt=0.5)] = 0.05
-    """share of the text that is held out"""
+    """the fraction of the corpus that is held out for validation"""
     sequences: Positive = 512
-    """how much is scored; always the same sequences with the same masks"""
+    """the number of validation sequences; every validation uses the same sequences and masks"""
     every_steps: Positive = 100
-    """how often"""
+    """steps between validations"""
     sets: dict[
         Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_-]{0,30}$")], Annotated[PlainCorpus, BeforeValidator(_files)]
     ] = Field(default_factory=dict)
-    """other texts by name, as in `{books: [books/*.txt]}`, scored at the same steps"""
+    """additional validation corpora by name, as in `{books: [books/*.txt]}`, evaluated at the same steps"""
 
 
 class CheckpointSection(Section):
     """Checkpoints for `--resume`."""
 
     every_steps: Positive = 500
-    """how often the training state is saved"""
+    """steps between checkpoints of the training state"""
 
 
 class HardwareSection(Section):
-    """Device, precision, compilation and parallelism. `auto` chooses by the machine."""
+    """Device, precision, compilation and parallelism. `auto` picks a value that suits the machine."""
 
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
-    """`auto`: a GPU if there is one; Apple's only from a width of 256"""
+    """`auto`: a GPU if there is one; an Apple GPU (`mps`) only for a model width of 256 or more"""
     precision: Literal["auto", "fp32", "bf16"] = "auto"
     """`auto`: bf16 where it is faster"""
     compile: Literal["auto", "always", "never"] = "auto"
-    """`auto`: `torch.compile` where there is a compiler and the run is long enough; if that fails, it trains without"""
+    """`auto`: uses `torch.compile` if a compiler is available and the run is long enough, and falls back to eager mode
+    if compilation fails"""
     deterministic: bool = False
-    """torch's [deterministic algorithms](./models.md#determinism) on an NVIDIA GPU too; costs time and memory"""
+    """uses torch's [deterministic algorithms](./models.md#determinism) on an NVIDIA GPU too, which costs time and
+    memory"""
     strategy: Literal["single", "ddp", "fsdp"] = "single"
-    """[several devices for one run](scaling-out.md#one-run-on-several-devices)"""
+    """how one run is [distributed over several devices](scaling-out.md#one-run-on-several-devices)"""
     devices: Positive = 1
     """processes per node, each with a GPU or a share of the cores"""
     nodes: Positive = 1
-    """machines"""
+    """number of machines"""
     checkpoint_activations: bool = False
-    """keep only each block's input, and compute the rest again in the backward pass"""
+    """activation (gradient) checkpointing: keeps only each block's input, and recomputes the rest in the backward
+    pass"""
     peak_tflops: PositiveFloat | Literal["measured"] | None = None
-    """of one device, or `measured`: with it the summary has `mfu`"""
+    """the peak TFLOP/s of one device, or `measured`. If it is set, the summary reports the model FLOPs utilisation
+    (`mfu`)"""
 
     @model_validator(mode="after")
     def _several_need_a_strategy(self) -> HardwareSection:
@@ -163,45 +169,46 @@ class HardwareSection(Section):
 
 
 class FinetuningSection(Section):
-    """How a model that this recipe has pre-trained is fine-tuned."""
+    """Fine-tuning defaults for models that were pre-trained with this recipe."""
 
     lr: PositiveFloat | None = None
-    """its learning rate, unless a fine-tuning gives one; null: a GPT's by its width, and a BERT's as in RAFT,
-    which is too low for a small model"""
+    """the default learning rate for fine-tuning this model. null: for a GPT it depends on the width, and for a BERT it
+    is RAFT's, which is too low for a small model"""
     length: Positive | None = None
-    """the most tokens of an example, where that is more than `batch.length`; needs rotary positions"""
+    """the maximum sequence length in fine-tuning, if it should exceed `batch.length`; needs rotary positions"""
     center_scores: bool = False
-    """a BERT's head for a score, such as STS-B's, starts at the mean of the training scores instead of at zero"""
+    """initialises the bias of a BERT's regression head, as for STS-B, to the mean training label instead of zero"""
 
 
 class StartSection(Section):
-    """The finished run whose weights a training begins with, as `pretrain --from` writes it."""
+    """The parent run whose weights initialise this run (a warm start). `pretrain --from` writes this section."""
 
     run: str
-    """its folder"""
+    """the parent's folder"""
     weights: str
-    """the sha256 of its weights"""
+    """the SHA-256 hash of the parent's weights"""
     positions: Positive | None = None
-    """its context length, which the model keeps although `batch.length` is shorter"""
+    """the parent's context length, which the model keeps even if `batch.length` is shorter"""
     skipped_sequences: Positive | None = None
-    """the sequences that it has read in this run's order of batches; training continues after them"""
+    """the number of sequences in this run's data order that the parent already trained on; training continues after
+    them"""
 
 
 class LoggingSection(Section):
-    """What is written while training, besides `metrics.jsonl`. Changes no result."""
+    """What is logged during training, besides `metrics.jsonl`. These keys do not affect results."""
 
     every_steps: Positive = 10
-    """how often training losses are logged"""
+    """steps between logged training losses"""
     ranks: bool = False
     """logs the ranks of the feed-forward matrices at every validation"""
     tensorboard: bool = False
-    """the same numbers for TensorBoard, in the run's folder on this machine"""
+    """also logs the metrics for TensorBoard, locally in the run's folder"""
     trackio: bool = False
-    """for Trackio"""
+    """also logs the metrics for Trackio"""
     wandb: bool = False
-    """for Weights & Biases, offline"""
+    """also logs the metrics for Weights & Biases, in offline mode"""
     mlflow: bool = False
-    """for MLflow"""
+    """also logs the metrics for MLflow"""
 
 
 class Recipe(Section):
@@ -210,34 +217,34 @@ class Recipe(Section):
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,60}$")]
     """the prefix of the run's name"""
     seed: Annotated[Integer, Field(ge=0, lt=2**31)] = 0
-    """of initial weights, data order, masks and dropout"""
+    """the random seed of the initial weights, data order, masks and dropout"""
     model: Model
     """[architecture and activation](#the-model)"""
     corpus: Corpus
-    """[the text](text.md)"""
+    """[the training data](text.md)"""
     tokenizer: TokenizerSection
-    """[to train or to load](#the-tokenizer); `{}` takes the defaults"""
+    """[the tokenizer to train or load](#the-tokenizer); `{}` uses the defaults"""
     batch: BatchSection
-    """[its size](#batches-budget-and-optimiser); `{}` takes the defaults"""
+    """[batch size and sequence length](#batches-budget-and-optimiser); `{}` uses the defaults"""
     budget: BudgetSection
-    """how long to train"""
+    """the training length, in steps, tokens or minutes"""
     optimizer: OptimizerSection = OptimizerSection()
     """AdamW or Muon, and its settings"""
     schedule: ScheduleSection = ScheduleSection()
-    """of the learning rate"""
+    """the learning-rate schedule"""
     validation: ValidationSection = ValidationSection()
-    """[held-out text](#validation)"""
+    """[the validation data](#validation), and how often it is evaluated"""
     checkpoint: CheckpointSection = CheckpointSection()
-    """[when the state is saved](#logging-and-checkpoints)"""
+    """[how often the training state is saved](#logging-and-checkpoints)"""
     hardware: HardwareSection = HardwareSection()
     """[device, precision, compilation](#hardware)"""
     logging: LoggingSection = LoggingSection()
     """what is logged, and where"""
     finetuning: FinetuningSection = FinetuningSection()
-    """[for the model's later fine-tunings](#a-bert-that-compares-two-texts)"""
+    """[defaults for fine-tuning this model later](#a-bert-that-compares-two-texts)"""
     start: StartSection | None = None
-    """written by `--from`: the folder (`run`), hash (`weights`) and `positions` of the run to start from, and the
-    `skipped_sequences` that it has read"""
+    """a warm start, written by `--from`: the parent run's folder (`run`), the hash of its `weights`, its context length
+    (`positions`), and the number of sequences that it already trained on (`skipped_sequences`)"""
 
     @field_validator("budget")
     @classmethod
@@ -293,7 +300,7 @@ class Recipe(Section):
         if self.corpus.source != "recall":
             return self
         if self.model.family != "gpt":
-            raise ValueError("corpus.source recall needs a decoder, a model of family gpt")
+            raise ValueError("corpus.source recall needs a GPT (model.family gpt)")
         pairs = self.corpus.pairs
         if self.batch.length < 4 * pairs:
             raise ValueError(f"corpus.pairs: {pairs} pairs need a batch.length of at least {4 * pairs}")
@@ -309,18 +316,18 @@ class Recipe(Section):
         }
         for key, value in for_text.items():
             if value:
-                raise ValueError(f"{key} is for a text, and corpus.source is recall")
+                raise ValueError(f"{key} needs a text corpus, but corpus.source is recall")
         return self
 
     @property
     def context_length(self) -> int:
-        """The most tokens that the model reads at once: a sequence, or more if the run that it starts from did."""
+        """The model's maximum sequence length: `batch.length`, or the parent run's context length if that is longer."""
         inherited = self.start.positions if self.start else None
         return max(self.batch.length, inherited or 0)
 
     @property
     def finetuning_length(self) -> int:
-        """The most tokens of an example in fine-tuning. Rotary positions can go on beyond those of pre-training."""
+        """The maximum sequence length in fine-tuning. With rotary positions it can exceed the pre-training length."""
         return max(self.context_length, self.finetuning.length or 0)
 
     @property
@@ -345,7 +352,7 @@ class Recipe(Section):
         """Returns everything that decides the run's result, as JSON data.
 
         Defaults are left out, so that keys added by later versions do not change identities. So are paths: hashes of
-        the text, the tokenizer and the activation's code replace them. Activations and their optimiser settings are
+        the data, the tokenizer and the activation's code replace them. Activations and their optimiser settings are
         listed per slot, however the recipe writes them.
         """
         return recipe_identity(self)

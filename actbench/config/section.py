@@ -1,4 +1,4 @@
-"""The base of every section of a recipe or a study, and the kinds of values in them."""
+"""The base class of every section of a recipe or a study, and the value types that sections share."""
 
 import os
 import re

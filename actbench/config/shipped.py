@@ -4,8 +4,8 @@ from pathlib import Path
 
 from actbench.files import user_path
 
-FOLDER = Path(__file__).parents[1] / "recipes"  # in a clone a link to its recipes/, in a wheel a copy
-RECORD = "record"  # the folder, within studies/, of those that only stand behind our results
+FOLDER = Path(__file__).parents[1] / "recipes"  # a symlink to recipes/ in a clone, and a copy in a wheel
+RECORD = "record"  # the subfolder of studies/ for studies that exist only to reproduce the published results
 
 
 def shipped() -> dict[str, Path]:

@@ -23,11 +23,14 @@ FOLLOW_THE_SIZE = (
     "checkpoint",
     "hardware",
 )
-# What may explain a trend as well as the size does, by its name in a sentence.
+# Possible confounders of a trend over model sizes, each with its name in the report.
 BESIDE_THE_SIZE = {"batch.length": "context length", "corpus.source": "corpus", "optimizer.kind": "optimiser"}
 
 
 def apart_from_size(settings: Iterable[tuple[str, object]]) -> str:
-    """The text of a recipe's dotted keys and values without those above. It is equal for all sizes of one set-up."""
+    """Serialises a recipe's dotted keys and values, except SIZE_KEYS and FOLLOW_THE_SIZE.
+
+    The result is equal for all model sizes of one set-up.
+    """
     prefixes = tuple(f"{key}." for key in (*SIZE_KEYS, *FOLLOW_THE_SIZE))
     return str([(key, value) for key, value in settings if not f"{key}.".startswith(prefixes)])

@@ -1,4 +1,4 @@
-"""The keys that describe one's own labelled table."""
+"""The keys that describe a user's own labelled dataset, given as a table."""
 
 from typing import Annotated, Literal
 
@@ -20,14 +20,15 @@ class TableSection(Section):
     """A table with one or two texts and a label in each row."""
 
     data: PathText
-    """the table, or a folder with a `train` and perhaps a `validation` file; relative to the working folder"""
+    """the table, or a folder with a `train` file and optionally a `validation` file; relative to the working
+    directory"""
     validation: PathText | None = None
-    """the table to score on; null: the folder's, or else a fifth of `data`"""
+    """the table to evaluate on; null: the folder's `validation` file, or else a fifth of `data`"""
     text: Columns | None = None
-    """the column of the text, or the two of a pair; null: found by their usual names"""
+    """the text column, or two columns for text pairs; null: detected from common column names"""
     label: str | None = None
-    """the column of the label; null: found by its usual name"""
+    """the label column; null: detected from common column names"""
     kind: LabelKind | None = None
-    """what the labels are; null: told from their values"""
+    """`classes` for classification, `score` for regression; null: inferred from the labels"""
     name: Annotated[str, Field(min_length=1)] | None = None
-    """the task's name in runs and reports; null: that of the file or folder"""
+    """the task's name in runs and reports; null: the name of the file or folder"""

@@ -1,1 +1,1 @@
-"""From YAML files and `--set` to a checked recipe, or to errors that name the file and line."""
+"""Turns YAML files and `--set` overrides into a validated recipe, or into errors that name the file and line."""

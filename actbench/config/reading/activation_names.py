@@ -1,4 +1,4 @@
-"""Lets a recipe, a study's axis and `--set` name an activation as a command does: `activation: RAF(init='relu')`."""
+"""Lets recipes, study axes and `--set` use the command-line notation: `activation: RAF(init='relu')`."""
 
 import copy
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ ACTIVATION = "model.activation"
 
 
 def with_name_as_key(source: Source) -> Source:
-    """The source with `activation: raf` written out as `activation: {name: raf}`."""
+    """Returns the source with `activation: raf` expanded to `activation: {name: raf}`."""
     model = source.data.get("model")
     if not isinstance(model, dict) or not isinstance(model.get("activation"), str):
         return source
@@ -23,16 +23,16 @@ def with_name_as_key(source: Source) -> Source:
 
 
 def with_options_as_keys(source: Source) -> Source:
-    """The source with the options in each activation's name as keys beside that name. Raises BadInput."""
+    """Returns the source with options in an activation's name moved to keys next to `name`. Raises BadInput."""
     source = with_name_as_key(source)
     has_options = any("(" in spec["name"] or "(" in str(spec.get("inner")) for _, spec in _activations(source))
     return with_plain_names(source) if has_options else source
 
 
 def with_plain_names(source: Source) -> Source:
-    """The source with each activation's name as it is registered, and its options beside it. Raises BadInput.
+    """Returns the source with each activation under its registered name, and its options as keys. Raises BadInput.
 
-    It loads the activations, and so torch, if the source names one.
+    If the source names an activation, this imports the activations, and therefore torch.
     """
     if not any(_activations(source)):
         return source

@@ -1,6 +1,6 @@
-"""Writes `layer_idx: per_layer` into a recipe whose activation asks for its layer's index.
+"""Adds `layer_idx: per_layer` to a recipe whose activation takes its layer's index as an argument.
 
-A run records that value. So a stored run without it is loaded with the argument's default, as it was trained.
+A run records that value. A stored run without it was trained with the argument's default, and is loaded that way.
 """
 
 import functools
@@ -13,11 +13,14 @@ from actbench.activations.constructor import suitable_width
 from actbench.config.model import BertSection, GptSection
 from actbench.config.placement import Spec, placement, with_layer_specs
 
-WIDTH = 16  # at which the layers' activations are compared
+WIDTH = 16  # the width at which the layers' activations are compared
 
 
 def with_layer_indices(model: BertSection | GptSection, trained: Collection[str] = ()) -> BertSection | GptSection:
-    """The model with `per_layer` for each index that its recipe leaves open. `trained` activations keep a default."""
+    """Returns the model with each unset layer-index argument set to `per_layer`.
+
+    Activations listed in `trained` keep the argument's default, if it has one.
+    """
 
     def numbered(spec: Spec) -> Spec:
         cls: type = get(spec.name)
@@ -33,7 +36,7 @@ def with_layer_indices(model: BertSection | GptSection, trained: Collection[str]
 
 
 def unset_indices(model: BertSection | GptSection, name: str) -> list[str]:
-    """The activation's arguments for the layer's index that the recipe sets in none of its slots."""
+    """Returns the activation's layer-index arguments that the recipe does not set in any slot."""
     given: dict[str, object] = {}
     for spec in placement(model).values():
         if spec.name == name:
@@ -41,14 +44,14 @@ def unset_indices(model: BertSection | GptSection, name: str) -> list[str]:
     return [index.name for index in open_indices(get(name), given)]
 
 
-@functools.cache  # a study asks for every run
+@functools.cache  # a study calls this for every run
 def _has_effect(cls: type, options_json: str, key: str, n_layers: int) -> bool:
-    """Whether the index changes what some layer computes. If not, it must not change a run's name either."""
+    """Whether the index changes any layer's output. An index without effect must not change the run's name."""
     from actbench.activations.custom.rehearsal import behave_alike
 
     options = json.loads(options_json)
     by_layer = [options | {key: index} for index in range(n_layers)]
     try:
         return not behave_alike(cls, [options, *by_layer], suitable_width(cls, options, WIDTH))
-    except Exception:  # building the model reports it, with the layer
+    except Exception:  # the error is reported, with its layer, when the model is built
         return True

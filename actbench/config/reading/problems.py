@@ -61,7 +61,7 @@ def _tag_problem(details: Any, source: Source, key: str) -> Problem:
 
 
 def _message(details: Any) -> str:
-    """Returns pydantic's message in YAML's words, with the wrong value if that is short."""
+    """Returns pydantic's message in YAML terms, followed by the invalid value if it is a scalar."""
     message: str = details["msg"].removeprefix("Value error, ").replace("valid tuple", "valid list")
     if details["type"] in ("dict_type", "model_type", "model_attributes_type"):
         message = "input should be a mapping"
@@ -81,7 +81,7 @@ def _nearest_literal(details: Any) -> str:
 def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> Key:
     """Returns pydantic's location without the union tags that it inserts: only keys and indices of the user's data.
 
-    `ends_in_key`: the last part is a key even where the data lack it.
+    With `ends_in_key`, the last part is kept as a key even if the data do not contain it.
     """
     path: list[str] = []
     after_tag = False
@@ -103,14 +103,14 @@ def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> K
 def _nearest_key(path: Key, known: list[Key]) -> str:
     """A hint for an unknown key: the closest key nearby, else the closest anywhere, else all siblings.
 
-    Nearby are its siblings, and the keys within them: the user may have left out a section, as in `activation`.
+    Nearby keys are the siblings and their children, since the user may have omitted a section such as `activation`.
     """
-    if path[0] != "start":  # `--from` writes that section, so nobody means a key of it
+    if path[0] != "start":  # only `--from` writes this section, so do not suggest its keys
         known = [key for key in known if key[:-1] != ("start",)]
     siblings = [key for key in known if key[:-1] == path[:-1]]
     within_siblings = [key for key in known if key[:-1] in siblings]
     for candidates in (siblings + within_siblings, known):
-        by_name = {key[-1]: key for key in reversed(candidates)}  # of several with one name, the first stays
+        by_name = {key[-1]: key for key in reversed(candidates)}  # if several keys share a name, the first wins
         if close := closest(path[-1], by_name):
             return f"did you mean '{'.'.join(by_name[close])}'?"
     return f"known here: {', '.join(key[-1] for key in siblings)}" if siblings else ""
@@ -206,7 +206,7 @@ def _selection(override: Any, slots: list[str]) -> tuple[list[str], list[Problem
 
 
 def _option_problems(spec: Any, section: type[BaseModel], slots: list[str]) -> list[Problem]:
-    """The problems of an activation for these slots. Its options are all keys that are not the section's fields."""
+    """Checks an activation for these slots. Every key that is not a field of `section` is one of its options."""
     name = as_mapping(spec).get("name")
     if not isinstance(name, str):
         return []  # schema validation reports it

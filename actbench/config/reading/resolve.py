@@ -33,7 +33,7 @@ KIND_KEYS = ("name", "source", "family")
 def load(path: Path, model: type[S], overrides: Sequence[str] = ()) -> S:
     """Reads `path` with its `extends` chain, applies `overrides` ("a.b=c"), validates against `model`.
 
-    Raises BadInput listing every problem, each with file, line, dotted key and the nearest right key.
+    Raises BadInput listing every problem, each with file, line, dotted key and the nearest valid key.
     """
     return validate(apply_overrides(read_chain(path), overrides), model)
 
@@ -44,7 +44,7 @@ def load_recipe(path: Path, overrides: Sequence[str] = ()) -> Recipe:
 
 
 def read_recipe(path: Path) -> Source:
-    """Like `read_chain`, but raises BadInput for a study, all of whose keys would be unknown."""
+    """Like `read_chain`, but raises one clear BadInput for a study file instead of reporting every key as unknown."""
     source = read_chain(path)
     if "experiments" in source.data and "model" not in source.data:
         raise BadInput(Problem("is a study, not a recipe", str(path), hint=f"see its runs: actbench study plan {path}"))
@@ -63,7 +63,7 @@ def recipe_from(source: Source) -> Recipe:
     if problems:
         raise BadInput(problems)
     model = _with_file_contents(recipe.model, source)
-    # Which activations a parent run has trained is known only to `warm_start_recipe`, which numbers the others.
+    # Only `warm_start_recipe` knows which activations the parent run trained. It sets the others' layer indices.
     trained = [spec.name for spec in placement(model).values()] if recipe.start else []
     model = with_layer_indices(model, trained)
     if model.activation_scale == "matched":
@@ -104,7 +104,7 @@ def _with_file_contents(model: BertSection | GptSection, source: Source) -> Bert
 
 
 def _option_sets(spec: ActivationSpec, slots: list[str], source: Source, key: str) -> list[dict[str, Any]]:
-    """One set of options for all slots, or one for each, in the model's order."""
+    """Returns one set of options for all slots, or one set per slot in the model's order."""
     sets = expand(spec.name, spec.options)
     n_layers = len([slot for slot in slots if slot != POOLER])
     if len(sets) in {1, n_layers, len(slots)}:
@@ -196,7 +196,7 @@ def _keys(value: Any, key: str) -> Iterator[str]:
 
 
 def merge(base: Source, over: Source) -> Source:
-    """`over` on top of `base`: mappings merge, also into a list by its indices; all else is replaced.
+    """Merges `over` onto `base`. Mappings are merged, also into a list by index, and other values are replaced.
 
     In the result, activations have their registered names, and their options are keys.
     """
@@ -204,7 +204,7 @@ def merge(base: Source, over: Source) -> Source:
 
 
 def _merge_as_spelt(base: Source, over: Source) -> Source:
-    base, over = with_options_as_keys(base), with_options_as_keys(over)  # so that they merge as any others do
+    base, over = with_options_as_keys(base), with_options_as_keys(over)  # so that options merge like other keys
     places = dict(base.places)
     data = _merge(base.data, over.data, "", places)
     numbers = {key: text for key, text in base.numbers.items() if key not in over.places}
@@ -212,7 +212,7 @@ def _merge_as_spelt(base: Source, over: Source) -> Source:
 
 
 def _merge(base: Any, over: Any, path: str, places: dict[str, str]) -> Any:
-    """Merges data, and removes the places of what is replaced."""
+    """Merges the data, and removes the source locations of replaced values from `places`."""
     if isinstance(base, list) and isinstance(over, dict):
         entries = {str(index): entry for index, entry in enumerate(base)}
         if over and over.keys() <= entries.keys():
@@ -249,7 +249,7 @@ def validate(source: Source, model: type[S]) -> S:
     except ValidationError as error:
         problems = explain(error, source, model)
         error_types = [details["type"] for details in error.errors()]
-    # A number whose only fault is that text was expected, as in `name: 1.10`, is taken as it was spelt.
+    # Where a string is expected and YAML parsed a number, as in `name: 1.10`, use the original spelling.
     texts = {problem.key: source.numbers[problem.key] for problem in problems if problem.key in source.numbers}
     for problem, error_type in zip(problems, error_types, strict=True):
         if error_type != "string_type":

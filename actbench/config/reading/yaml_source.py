@@ -68,7 +68,7 @@ class Source:
 
 
 def as_mapping(value: Any) -> dict[str, Any]:
-    """Takes anything else for an empty mapping. Schema validation reports it."""
+    """Returns `value` if it is a mapping, and otherwise {}. Schema validation reports the wrong type."""
     return value if isinstance(value, dict) else {}
 
 
@@ -107,7 +107,7 @@ def parse(text: str, name: str) -> Source:
 
 
 def _hint(message: str, mark: Any, name: str) -> str:
-    """The likely way out of a syntax error at `mark`."""
+    """Returns a hint with the likely fix for a syntax error at `mark`."""
     if "'\\t'" in message:
         return "use spaces instead of tabs"
     if "another document" in message:
@@ -125,7 +125,7 @@ def read(path: Path) -> Source:
 
 
 def _other_files(path: Path) -> str:
-    """Returns a hint for a missing file: a similar one beside it, else a shipped one, else all that are beside it."""
+    """Returns a hint for a missing file: a similar name in its folder or among shipped files, or else a listing."""
     beside = []
     if path.parent.is_dir():
         beside = [file.name for file in sorted(path.parent.glob("*.y*ml"))]
