@@ -1,4 +1,4 @@
-"""The tables and the figure of fits of smooth functions: how fast the error falls with a network's size."""
+"""Tables and figure for fits of smooth functions: how fast the error falls as the network grows."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -18,7 +18,7 @@ NAMES = (text("target"), text("activation", show=short_name))
 
 
 def approximation_tables(fits: Sequence[Fit]) -> tuple[Table, Table]:
-    """The slope of each target and activation with the smallest exact size, and the median errors of each size."""
+    """Returns two tables: the slope of the error for each target and activation, and the median error at each size."""
     return _slopes_table(fits), _errors_table(fits)
 
 
@@ -39,14 +39,15 @@ def _slopes_table(fits: Sequence[Fit]) -> Table:
                 "exact_from": exact_sizes[0] if exact_sizes else None,
             }
         )
-    slope_column = estimate("slope of log error [95 %]", dict, "slope", 2, "+", interval="slope_interval_95")
+    slope_column = estimate("slope of log error (95% CI)", dict, "slope", 2, "+", interval="slope_interval_95")
     columns = [*NAMES, number("seeds"), slope_column, number("smallest exact fit (parameters)", "exact_from")]
     notes = (
-        "Slope: largest error ~ parameters^slope, fitted for each seed over the sizes; mean and t-interval over seeds.",
-        f"Exact: the median largest error is at most {EXACT:g}. Smaller errors come from the optimiser and "
-        "are left out of slopes.",
+        "Slope: the exponent in largest error ~ parameters^slope. It is fitted across the sizes for each seed, and "
+        "the table shows the mean and its t-interval over seeds.",
+        f"Exact: the median of the largest error is at most {EXACT:g}. Smaller errors only reflect the optimiser, and "
+        "are left out of the slopes.",
     )
-    title = "Fits of smooth functions: how fast the error falls with the parameters"
+    title = "Fits of smooth functions: how fast the error falls with the parameter count"
     return Table.of("approximation-rates", title, columns, rows, notes)
 
 
@@ -68,7 +69,10 @@ def _errors_table(fits: Sequence[Fit]) -> Table:
 
 
 def plot_approximation(fits: Sequence[Fit], path: Path) -> None:
-    """Draws for each target the median over seeds of the largest error, seeds in a band, both axes logarithmic."""
+    """Plots the largest error against the parameter count on log-log axes, with a panel for each target.
+
+    Lines are medians over seeds, and bands span the lowest to the highest seed.
+    """
     colour_of = colours((short_name(fit.activation), fit.activation) for fit in fits)
     panels = []
     for target, of_target in grouped(fits, lambda fit: fit.target).items():

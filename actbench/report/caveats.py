@@ -1,6 +1,7 @@
-"""The scope of a report: a sentence for each limit that its runs set to what a verdict is about.
+"""The caveats of a report: sentences that limit the scope of its verdicts.
 
-What could make a verdict wrong does not belong here. The analysis then gives none: see analysis/observations.py.
+Problems that could make a verdict wrong are not handled here, because the analysis then gives no verdict at all. See
+analysis/observations.py.
 """
 
 from collections import Counter
@@ -24,9 +25,9 @@ INCOMPARABLE = "cannot be compared with published ones"
 def caveats(
     runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = (), tuning_runs: Sequence[Run] = ()
 ) -> list[str]:
-    """Returns caveats on missing runs, small scale, stand-in data and tuning.
+    """Returns caveats on missing runs, small scale, synthetic data and tuning.
 
-    `chosen` are the grid-searched keys, and `tuning_runs` the runs of grids over recipe keys.
+    `chosen` are the grid-searched keys, and `tuning_runs` are the runs of the grid searches over recipe keys.
     """
     finished = [run for run in runs if run.status == "finished"]
     compared, _ = cohorts_by_result(runs, chosen)
@@ -38,7 +39,7 @@ def caveats(
         *_pretraining([run for run in finished if run.measure == "pretrain"]),
         *_task_data(finished),
         *draw_notes(compared),
-        *_hollow_scores(finished),
+        *_uninformative_scores(finished),
         *_outputs_alone_matched(compared),
         *_two_baselines(compared, baseline),
         *machine_caveats(compared),
@@ -50,31 +51,31 @@ def caveats(
 
 def _two_baselines(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
     for name, cohorts in grouped(compared, lambda cohort: baseline_in(cohort, baseline)).items():
-        yield from _other_partners(cohorts, name)
+        yield from _other_baselines(cohorts, name)
 
 
-def _other_partners(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
+def _other_baselines(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     labels = {variant.label for cohort in compared for variant in cohort.variants}
     for label in sorted(labels - {baseline}):
         if baseline in labels and without_scale(label) == baseline:
-            yield f"The difference of any other activation at matched scale is to {label}. Costs are beside {baseline}."
+            yield f"Other scale-matched activations are compared with {label}. Costs are relative to {baseline}."
     has_other_activations = len(set(map(without_attention, labels))) > 1
     for label in sorted(labels - {baseline}):
         if has_other_activations and baseline in labels and without_attention(label) == without_attention(baseline):
-            yield f"Any other activation with the attention of {label} is compared with that, and not with {baseline}."
+            yield f"Other activations with the same attention as {label} are compared with it, not with {baseline}."
 
 
 def _unfinished(runs: Sequence[Run]) -> Iterator[str]:
     statuses = Counter(run.status for run in runs if run.status != "finished")
     if statuses:
         how = join(f"{number} {status}" for status, number in sorted(statuses.items()))
-        yield f"{plural(statuses.total(), 'run')} not finished and left out of every number ({how})."
+        yield f"All results exclude {plural(statuses.total(), 'unfinished run')} ({how})."
 
 
 def _leaks(runs: Sequence[Run]) -> Iterator[str]:
     labels = Counter(activation_label(run.recipe.model) for run in runs if run.leaked)
     for label, number in labels.items():
-        yield f"{label} gets no verdict: it let the model see later tokens in {plural(number, 'run')}."
+        yield f"{label} gets no verdict: it let the model see future tokens in {plural(number, 'run')}."
 
 
 def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
@@ -87,11 +88,11 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
     on_text = any(recipe.corpus.source != "recall" for recipe in recipes)  # ReBased's models of recall are small too
     if on_text and (parameters < PAPER_PARAMETERS or tokens < PAPER_TOKENS):
         yield (
-            "At this scale the numbers are not the papers' results, whose models have a hundred million parameters and "
-            "more and saw billions of tokens."
+            "These are small-scale results, and do not replicate the papers' numbers. The models in the papers have at "
+            "least 100 M parameters and were trained on billions of tokens."
         )
     if any(map(_has_builtin_text, recipes)):
-        yield "The built-in corpus stands in for real text: it is a small collection of software documentation."
+        yield "The built-in corpus is a small collection of software documentation, not a general pre-training corpus."
     timed = {recipe.name for recipe in recipes if recipe.budget.minutes}
     if timed:
         yield (
@@ -101,8 +102,9 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
     as_released = {run.recipe.name for run in runs if run.info["recipe"]["model"].get("ffn_in_std") == "as_released"}
     if as_released:
         yield (
-            f"{join(sorted(as_released))}: the weights into the feed-forward blocks start as RAFT's code released "
-            "them, smaller before a rational function. A verdict there is on the activation with its initialisation."
+            f"{join(sorted(as_released))}: the feed-forward input weights are initialised as in RAFT's released code, "
+            "which makes them smaller before a rational function. These verdicts therefore compare the activation "
+            "together with its initialisation."
         )
 
 
@@ -112,7 +114,7 @@ def _has_builtin_text(recipe: Recipe) -> bool:
 
 
 def _task_data(runs: Sequence[Run]) -> Iterator[str]:
-    """Yields caveats on task data that is a stand-in, a subset or truncated, and on selecting by the reported set."""
+    """Yields caveats on synthetic, subsampled or truncated task data, and on model selection by the reported set."""
     tuned = [run for run in runs if run.measure == "finetune"]
     transfers = [run for run in runs if run.measure == "transfer"]
     zero_shot = [run for run in runs if run.measure == "zero-shot"]
@@ -123,8 +125,8 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
     stand_ins = _tasks(run for run in tuned if run.info["task"]["stand_in"])
     if stand_ins:
         yield (
-            f"The data of {stand_ins} is a stand-in: the scores show that fine-tuning runs, and do not compare with "
-            "published ones. Chance is an accuracy of 50 % and a correlation of 0."
+            f"The data of {stand_ins} is a synthetic stand-in. The scores show that fine-tuning works, but "
+            f"{INCOMPARABLE}. Chance level is an accuracy of 50% or a correlation of 0."
         )
     subsets = _tasks(run for run in tuned + transfers if run.info["data"].get("subset"))
     if subsets:
@@ -134,37 +136,37 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
         yield f"Zero-shot scores on a subset of the published items {INCOMPARABLE}: {join(sorted(subset_sizes))}."
     truncated = _tasks(run for run in zero_shot if run.summary.get("cut_items") or run.summary.get("cut_contexts"))
     if truncated:
-        yield f"Some contexts of {truncated} are longer than the model's window, and were cut off at the left."
+        yield f"Some contexts of {truncated} exceed the model's context length, and were truncated on the left."
     official = _tasks(run for run in tuned if run.info["finetune"].get("protocol") == "official")
     if official:
         yield (
             f"The score on {official} is that of the best epoch on the development set itself (protocol official). "
-            "That inflates the score of every activation, and of the noisiest one most."
+            "This inflates every activation's score, and the noisiest activation's score the most."
         )
 
 
 def draw_notes(compared: Iterable[Cohort]) -> list[str]:
-    """A sentence for each number of examples whose draws the pairs share."""
+    """Returns a note for each training-set size at which several pairs were fine-tuned on the same random subset."""
     shared: dict[int, set[int]] = {}
     for cohort in compared:
         draws = shared_draws(map(seed_key, cohort.runs))
         if draws and isinstance(cohort.train_size, int):
             shared.setdefault(cohort.train_size, set()).update(draws)
     return [
-        f"The pairs share {plural(len(draws), 'draw')} of {size:,} examples, so a verdict is about those subsets. "
-        "For one about any subset of that size, fine-tune in a study, without draws: shared."
+        f"The pairs share {plural(len(draws), 'random subset')} of {size:,} training examples, so the verdicts hold "
+        "only for those examples. To give each pair its own subset, fine-tune in a study, without draws: shared."
         for size, draws in sorted(shared.items())
     ]
 
 
-def _hollow_scores(runs: Sequence[Run]) -> Iterator[str]:
-    """Yields caveats on scores of texts that the model has not read to their end, and on those of constant answers."""
+def _uninformative_scores(runs: Sequence[Run]) -> Iterator[str]:
+    """Yields caveats on tasks with many truncated examples, and on runs that predict a constant answer."""
     for task, of_task in grouped([run for run in runs if run.task], lambda run: run.task).items():
         shares = []
         for run in of_task:
             shares += [share for name, share in run.summary.get("truncated", {}).items() if name != "train"]
         if max(shares, default=0.0) >= MANY_CUT:
-            yield f"On {task}, {max(shares):.0%} of the scored examples are longer than a model reads, and were cut."
+            yield f"On {task}, {max(shares):.0%} of the scored examples exceeded the context length and were truncated."
         if n_constant := sum(run.answers_constantly for run in of_task):
             yield f"On {task}, every example gets the same answer in {n_constant} of {plural(len(of_task), 'run')}."
 
@@ -175,7 +177,7 @@ def _tasks(runs: Iterable[Run]) -> str:
 
 
 def _subset_size(run: Run) -> str:
-    """How much of a task's items, and of BLiMP's paradigms, a zero-shot run is scored on."""
+    """Describes how many of a task's items, and of BLiMP's paradigms, a zero-shot run was scored on."""
     data = run.info["data"]
     paradigms = f", {data['paradigms']} of {data['of_paradigms']} paradigms" if "paradigms" in data else ""
     of = "items" if data["of"] is None else f"of {data['of']:,}"
@@ -183,7 +185,10 @@ def _subset_size(run: Run) -> str:
 
 
 def _outputs_alone_matched(compared: Sequence[Cohort]) -> Iterator[str]:
-    """A run records its constants, but not why k is 1, and a report does not run a user's code to find out."""
+    """Yields a caveat on activations for which scale matching, c f(kx), left the input scale k at 1.
+
+    The caveat cannot say why k is 1: the run does not record the reason, and a report never executes a user's code.
+    """
     labels = set()
     for cohort in compared:
         for variant in cohort.variants:
@@ -192,13 +197,13 @@ def _outputs_alone_matched(compared: Sequence[Cohort]) -> Iterator[str]:
                 labels.add(without_scale(variant.label))
     if labels:
         yield (
-            f"Matching rescaled only the outputs of {join(sorted(labels))}. Unless f(kx) is a multiple of f(x), as for "
-            "ReLU, a result at matched scale may still depend on how the function's input was scaled."
+            f"Scale matching rescaled only the outputs of {join(sorted(labels))}. Unless f(kx) is a multiple of f(x), "
+            "as for ReLU, a scale-matched result may still depend on the scale of the function's input."
         )
 
 
 def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
-    """Names the hardware and software that differ between runs that are compared."""
+    """Yields a caveat on the hardware and software that differ between compared runs."""
     places: dict[tuple[str, ...], list[str]] = {}
     for cohort in compared:
         first, *others = map(_machine, cohort.runs)
@@ -207,13 +212,13 @@ def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
             places.setdefault(differing, []).append(" ".join(cohort.title))
     for differing, names in places.items():
         yield (
-            f"Runs that are compared differ in {join(differing)}: rounding differs, and speeds are not comparable. "
+            f"The compared runs differ in {join(differing)}, so rounding differs and speeds are not comparable. "
             f"This applies to {join(names)}."
         )
 
 
 def _machine(run: Run) -> dict[str, object]:
-    """The hardware and software that may differ within a cohort, by their names in a sentence."""
+    """Returns the hardware and software that may differ within a cohort, keyed by the name that the caveat uses."""
     hardware, environment = run.info["hardware"], run.info["environment"]
     return {
         "processor": environment.get("processor"),
@@ -221,7 +226,7 @@ def _machine(run: Run) -> dict[str, object]:
         "GPU": environment.get("gpu"),
         "number of threads": hardware.get("threads"),
         "number of devices": hardware.get("devices"),
-        "compiling": hardware["compiled"],
+        "compilation": hardware["compiled"],
         "platform": environment.get("platform"),
         "version of Python": environment.get("python"),
         "version of actbench": environment.get("actbench"),
@@ -230,20 +235,21 @@ def _machine(run: Run) -> dict[str, object]:
 
 
 def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
-    """Yields a caveat where the runs' attention weights were dropped by different masks."""
+    """Yields a caveat if the compared runs used different masks for attention dropout."""
 
-    def drawn_by(run: Run) -> int:
-        """The number of processes and pieces whose fused kernels drew the masks; 0 if they were hashed."""
+    def fused_splits(run: Run) -> int:
+        """The number of processes times splits of a micro-batch if the fused kernel drew the masks, else 0."""
         hardware = run.info["hardware"]
         parts = hardware.get("devices", 1) * hardware.get("nodes", 1) * hardware.get("pieces", 1)
         return parts if hardware.get("fused_dropout") else 0
 
     with_dropout = [cohort for cohort in compared if cohort.runs[0].recipe.model.dropout]
-    names = [" ".join(cohort.title) for cohort in with_dropout if len(set(map(drawn_by, cohort.runs))) > 1]
+    names = [" ".join(cohort.title) for cohort in with_dropout if len(set(map(fused_splits, cohort.runs))) > 1]
     if names:
         yield (
-            f"{join(names)}: the runs do not share attention's dropout masks, because only some used the fused kernel "
-            "or their numbers of GPUs or of pieces differ. That adds noise, but favours no activation."
+            f"{join(names)}: the runs used different attention dropout masks, because only some used the fused "
+            "kernel, or because they differ in the number of GPUs or of micro-batch splits. This adds noise, but "
+            "favours no activation."
         )
 
 
@@ -258,12 +264,12 @@ def _shared_learning_rates(models: Sequence[Cohort]) -> Iterator[str]:
         listed = join(f"{rate:g}" for rate in sorted(shared))
         yield (
             f"Every activation of a model was trained at the same learning rate ({listed}), "
-            "and the verdicts are for that learning rate. A study's grid compares each at its own best."
+            "so the verdicts hold for that learning rate. To tune it for each activation, use a study with a grid."
         )
 
 
 def _unequal_searches(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
-    """Yields a caveat where a variant's settings were chosen among more points than the baseline's."""
+    """Yields a caveat if a variant was tuned over more grid points than the baseline."""
 
     def points(variant: Variant | None) -> int:
         if variant is None:
@@ -275,11 +281,11 @@ def _unequal_searches(compared: Sequence[Cohort], baseline: Baseline) -> Iterato
         baseline_points = points(cohort.find_variant(baseline_in(cohort, baseline)))
         for variant in cohort.variants:
             if 0 < baseline_points < points(variant):
-                between = plural(baseline_points, "point"), f"{variant.label} among {points(variant)}"
+                between = plural(baseline_points, "grid point"), f"{variant.label} over {points(variant)}"
                 uneven.setdefault(between, []).append(f"{cohort.task} of {cohort.name}")
     for (fewer, more), places in uneven.items():
         yield (
-            f"The selection set chose the settings of {baseline} among {fewer} of a grid, and those of {more}, on "
-            f"{join(dict.fromkeys(places))}. A verdict there is on the activation with its search. The reported "
-            "scores had no part in the choice."
+            f"On {join(dict.fromkeys(places))}, {baseline} was tuned over {fewer} and {more}. These verdicts therefore "
+            "compare the activation together with its tuning budget. Settings were chosen on the selection set, not by "
+            "the reported scores."
         )

@@ -1,4 +1,4 @@
-"""The verdict on a study's claim in words, and the sentences on when it was stated."""
+"""Describes the verdict on a study's claim, and whether the claim was pre-registered."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -37,15 +37,15 @@ from actbench.report.numbers import (
 )
 from actbench.report.quantities import WORDINGS, control_result, measured
 from actbench.report.sentences import sentence
-from actbench.report.short_runs import Training, course_note, tokens_per_parameter, training_of
+from actbench.report.short_runs import Training, retention_note, tokens_per_parameter, training_of
 from actbench.report.tables.scores import marked_task
 
-PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
+PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons finished so far."
 MEANING: dict[Verdict, str] = {
     "supported": "The difference has the claimed sign and is statistically significant.",
     "not supported": "The runs neither confirm the claim nor rule it out.",
-    "refuted": "At this size and length of training, the runs contradict the claim.",
-    "cannot be judged": "These runs cannot tell.",
+    "refuted": "At this model size and training length, the runs contradict the claim.",
+    "cannot be judged": "These runs cannot decide the claim.",
 }
 NOT_STATED = "This claim was not stated before the runs."
 ADDED = "The function was added with --add, so its test is corrected together with the study's other comparisons."
@@ -53,7 +53,7 @@ SHAPES_DIFFER = "The layers' shapes differ significantly."
 
 
 class ControlFacts(TypedDict):
-    """The control minus the baseline, in tables.json."""
+    """The difference between the control and the baseline, as stored in tables.json."""
 
     model: str
     mean: float | None
@@ -62,7 +62,7 @@ class ControlFacts(TypedDict):
 
 
 class FindingFacts(TypedDict):
-    """One model's verdict on a claim, in tables.json."""
+    """One model's verdict on a claim, as stored in tables.json."""
 
     model: str
     verdict: Verdict
@@ -75,7 +75,7 @@ class FindingFacts(TypedDict):
 
 
 class ClaimRow(NamedTuple):
-    """A claim's cells in the table with which a study ends. What is not known is empty."""
+    """A claim's cells in the table of claims at the end of a study. An unknown value is an empty string."""
 
     claim: str
     paper: str
@@ -87,12 +87,14 @@ class ClaimRow(NamedTuple):
 
 @dataclass(frozen=True)
 class ClaimText:
-    """The claim and its verdict for readers; `data` is the same as JSON data.
+    """A claim and its verdict as text for the report. `data` holds the same as JSON data.
 
-    `tested` is the claim in exact terms, and when it was stated if that was before the first run was finished.
-    `brief` is the `meaning` with the measured difference in place of its first sentence, if there is just one.
-    `cautions` are the sentences of the `meaning` that qualify the verdict. `courses` say what has become of the
-    differences at the first look. With `has_one_length`, a difference had no first look, and may be a head start.
+    `tested` states exactly what was tested, and the claim's date if it was stated before the first run finished.
+    `meaning` explains the verdict. If the claim has a single measured difference, `brief` is `meaning` with that
+    difference in place of the first sentence. `cautions` are the sentences of `meaning` that qualify the verdict.
+
+    `retention_notes` say how much of each gain in the short runs remains in the long runs. `has_one_length` is true if
+    some difference was measured at only one training length, so that it could be an early gain that fades.
     """
 
     text: str
@@ -104,30 +106,31 @@ class ClaimText:
     data: dict[str, object]
     row: ClaimRow
     cautions: tuple[str, ...]
-    courses: tuple[str, ...]
+    retention_notes: tuple[str, ...]
     has_one_length: bool
 
     @property
     def word(self) -> str:
-        """The verdict as people read it."""
+        """The verdict as it is displayed."""
         return in_words(self.verdict)
 
 
 def claim_text(
     claim: Claim,
-    family: ComparisonSet,
+    comparison_set: ComparisonSet,
     statements: Sequence[Statement] = (),
     not_begun: int = 0,
     means: Sequence[PlannedMean] = (),
     *,
     is_added: bool = False,
 ) -> ClaimText:
-    """The verdict on a claim, in words. `statements` tell when it was stated, if that is known.
+    """Judges a claim and returns the verdict as text.
 
-    Nobody has stated a claim that `is_added`: the report asks it of a function of --add.
+    `statements` tell when the claim was stated, if that is known. `not_begun` is the number of runs that have not
+    started. `is_added` marks a claim that the report generated for a function of `--add`, and that nobody stated.
     """
-    verdict, results = judge(claim, family, means)
-    claimed = evidence(claim, family)
+    verdict, results = judge(claim, comparison_set, means)
+    claimed = evidence(claim, comparison_set)
     is_judged = verdict != "cannot be judged"
     data = {
         **claim.model_dump(mode="json"),
@@ -138,23 +141,25 @@ def claim_text(
     }
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
     history = ADDED if is_added else preregistration(claim, statements)
-    tested = f"{_tested(claim, claimed, family)} {history}".rstrip()
-    cautions = [*_within_margin(claim, claimed), *beside_paper(results)]
+    tested = f"{_tested(claim, claimed, comparison_set)} {history}".rstrip()
+    cautions = [*_within_margin(claim, claimed), *_compared_with_paper(results)]
     if any(result.difference for result in results):
         cautions += _on_tasks(claimed)
     if not history:
         cautions.append(NOT_STATED if statements else "No record says that the claim was stated before the runs.")
-    missing = len(family.unfinished) + not_begun
+    missing = len(comparison_set.unfinished) + not_begun
     if missing:
-        cautions.append(f"This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}")
+        cautions.append(
+            f"The verdict excludes {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}"
+        )
     trainings = [training_of(comparison.variant.first) for comparison in claimed]
     row = claim_row(claim, results, list(filter(None, trainings)))
-    published = [f"The paper: {claim.paper}."] if claim.paper else []
+    published = [f"Result in the paper: {claim.paper}."] if claim.paper else []
     context = [*published, *_scope(claimed), *cautions]
     opening = SHAPES_DIFFER if (claim.about, verdict) == ("shapes", "supported") else MEANING[verdict]
     for result in results:
         if result.failed_control:
-            opening += f" In this measure, {control_result(result.failed_control)}."
+            opening += f" On this metric, {control_result(result.failed_control)}."
             if amount := _amount_over_models([result], claim):
                 opening += f" The activations differ by {amount}."
         elif result.difference and result.difference.withheld:
@@ -163,15 +168,25 @@ def claim_text(
     if len(results) == 1 and is_judged:
         brief = " ".join([f"{row.ours}.", *context])
     differences = [each for each in claimed if claim.is_about(each) and training_of(each.variant.first)]
-    courses = tuple(course_note(each) for each in differences if each.course)
-    has_one_length = len(courses) < len(differences)
+    retention_notes = tuple(retention_note(each) for each in differences if each.course)
+    has_one_length = len(retention_notes) < len(differences)
     return ClaimText(
-        claim.text, tested, verdict, meaning, brief, reasons, data, row, tuple(cautions), courses, has_one_length
+        claim.text,
+        tested,
+        verdict,
+        meaning,
+        brief,
+        reasons,
+        data,
+        row,
+        tuple(cautions),
+        retention_notes,
+        has_one_length,
     )
 
 
 def claim_row(claim: Claim, findings: Sequence[ClaimFinding], trainings: Sequence[Training]) -> ClaimRow:
-    """The claim's cells. Several models give ranges."""
+    """Returns the claim's cells. If the claim covers several models, numbers are shown as ranges."""
     parameters = steps = ""
     if trainings:
         parameters = value_range([training.parameters for training in trainings], millions)
@@ -180,36 +195,36 @@ def claim_row(claim: Claim, findings: Sequence[ClaimFinding], trainings: Sequenc
     return ClaimRow(claim.text, claim.paper, _amount_over_models(findings, claim), verdict, parameters, steps)
 
 
-def _tested(claim: Claim, claimed: Sequence[Comparison], family: ComparisonSet) -> str:
-    """The claim in exact terms."""
+def _tested(claim: Claim, claimed: Sequence[Comparison], comparison_set: ComparisonSet) -> str:
+    """Returns a sentence that states exactly what was tested."""
     models = "every model" if claim.model is None else claim.model
     if claim.about == "shapes":
-        shapes = f"the functions that {claim.activation} learns on [−3, 3], without their offset and scale,"
+        shapes = f"the functions that {claim.activation} learns on [−3, 3], after removing offset and scale,"
         return f"Tested: {shapes} differ by layer, in {models}."
     what = "validation loss after pre-training" if claim.is_on_pretraining else measured(claim.quantity, claim.task)
     if claim.train_size is not None:
         what += f" with {claim.train_size} examples"
     wording = WORDINGS[claim.quantity]
     margin = wording.scale.with_unit(f" by more than {claim.margin:g}") if claim.margin else ""
-    partners = {comparison.against or family.baseline_of(comparison.cohort) for comparison in claimed}
-    than = f"than {' or '.join(sorted(partners)) or claim.against or family.baseline}{margin}"
+    baselines = {comparison.against or comparison_set.baseline_of(comparison.cohort) for comparison in claimed}
+    than = f"than {' or '.join(sorted(baselines)) or claim.against or comparison_set.baseline}{margin}"
     tested = f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
     return f"{tested} {wording.definition}".rstrip()
 
 
-def beside_paper(findings: Sequence[ClaimFinding]) -> list[str]:
-    """Says whether each interval holds the paper's figure, where the two can be compared."""
+def _compared_with_paper(findings: Sequence[ClaimFinding]) -> list[str]:
+    """Says whether each confidence interval includes the paper's value, where the two are comparable."""
     sentences = []
     for finding in findings:
         if finding.holds_paper is not None:
             whose = f" of {finding.model}" if len(findings) > 1 else ""
-            verb = "holds" if finding.holds_paper else "excludes"
-            sentences.append(f"The interval{whose} {verb} the paper's figure.")
+            verb = "includes" if finding.holds_paper else "excludes"
+            sentences.append(f"The confidence interval{whose} {verb} the paper's value.")
     return sentences
 
 
 def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
-    """Names the tasks of a mean, and the draws of examples that the pairs share."""
+    """Returns notes on the tasks in a mean, and on the subsets of training examples that the pairs share."""
     sentences, cohorts = [], []
     for comparison in claimed:
         parts = [comparison.cohort]
@@ -224,19 +239,19 @@ def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
 
 
 def _scope(claimed: Sequence[Comparison]) -> list[str]:
-    """A sentence on how large the pre-trained models were and how long they trained: a verdict holds only there."""
+    """Returns a sentence with the size and training length of the models, because a verdict holds only for those."""
     sizes = []
     for comparison in claimed:
         run = comparison.variant.first.pretraining
         if length := tokens_per_parameter(run):
             tokens = f"{length:.2g}" if length < 1 else f"{length:,.1f}"
             parameters, steps = count(run.info["model"]["parameters"]), plural(run.summary["steps"], "step")
-            sizes.append(f"{parameters} parameters after {steps} ({tokens} tokens a parameter)")
+            sizes.append(f"{parameters} parameters after {steps} ({tokens} tokens per parameter)")
     return [f"Measured at {', and at '.join(dict.fromkeys(sizes))}."] if sizes else []
 
 
 def _within_margin(claim: Claim, claimed: Sequence[Comparison]) -> list[str]:
-    """The sentence of each finding that is too small to matter, which the claim's verdict alone does not tell."""
+    """Returns a sentence for each difference smaller than the margin, which the claim's verdict does not show."""
     sentences = []
     for comparison in filter(claim.is_about, claimed):
         finding = comparison.finding
@@ -251,7 +266,7 @@ def _amount(difference: Difference, claim: Claim) -> str:
 
 
 def _share(effects: Sequence[LayerEffect]) -> str:
-    return f"{value_range([100 * effect.share for effect in effects], fixed(0))} % of their variance"
+    return f"{value_range([100 * effect.share for effect in effects], fixed(0))}%"
 
 
 def _p(value: float) -> str:
@@ -259,10 +274,10 @@ def _p(value: float) -> str:
 
 
 def _amount_over_models(findings: Sequence[ClaimFinding], claim: Claim) -> str:
-    """The one difference with its interval, or the lowest and the highest of several; empty if there is none."""
+    """Formats a single difference with its confidence interval, or the range of several. Empty if there is none."""
     effects = [finding.effect for finding in findings if finding.effect]
     if effects:
-        return f"{_share(effects)}, {_p(max(effect.p_value for effect in effects))}"
+        return f"{_share(effects)} of their variance, {_p(max(effect.p_value for effect in effects))}"
     differences = [finding.difference for finding in findings if finding.difference]
     means = [difference.mean for difference in differences if difference.mean is not None]
     if not means:
@@ -299,7 +314,7 @@ def preregistration(claim: Claim, statements: Sequence[Statement]) -> str:
 
 
 def late_changes(statements: Sequence[Statement]) -> list[str]:
-    """A sentence for each change that was made after some runs had finished."""
+    """Returns a sentence for each change to the study that was made after some of its runs had finished."""
     return list(dict.fromkeys(_late(change) for change in changes(statements) if change.statement.finished))
 
 
@@ -317,7 +332,7 @@ def _late(change: Change) -> str:
 def _reason(finding: ClaimFinding, claim: Claim) -> str:
     difference, effect = finding.difference, finding.effect
     if effect:
-        share = f"{_share([effect])} is between layers, over {plural(effect.seeds, 'seed')}"
+        share = f"{_share([effect])} of the shapes' variance is between layers, over {plural(effect.seeds, 'seed')}"
         return f"{share}; permutation test of the layers within each seed, {_p(effect.p_value)}"
     if difference is None or difference.mean is None:
         return finding.why

@@ -1,4 +1,4 @@
-"""What a run's activation declares about itself, found without running a user's code."""
+"""Reads the formula and the learning-rate multiplier of a run's activation, without executing a user's code."""
 
 import ast
 from collections.abc import Mapping
@@ -16,14 +16,17 @@ from actbench.store import Run
 
 
 class Declared(NamedTuple):
-    """`formula` is LaTeX, and may be empty. `lr_multiplier` is None for an older run of a user's activation."""
+    """An activation's `formula` in LaTeX, which may be empty, and its learning-rate multiplier.
+
+    `lr_multiplier` is None for a user's activation in an older run, which did not record it.
+    """
 
     formula: str = ""
     lr_multiplier: float | None = None
 
 
 def declared_by(run: Run) -> Declared:
-    """Asks a built-in activation's class. Of any other, the run has kept a record."""
+    """Returns what the run's activation declares: from its class if it is built in, otherwise from the run's record."""
     name = run.recipe.model.activation.name
     if name == "raf":
         return Declared(_rational_formula(run.recipe.model.activation.options), RAF.lr_multiplier)
@@ -37,7 +40,7 @@ def declared_by(run: Run) -> Declared:
 
 
 def _rational_formula(options: Mapping[str, Any]) -> str:
-    """With the degrees and the denominator that the options choose."""
+    """Returns RAF's formula in LaTeX, with the degrees and the denominator that `options` select."""
     defaults = {key: parameter.default for key, parameter in signature(RAF.__init__).parameters.items()}
     settings = {**defaults, **options}
     m, n = settings["degrees"]
@@ -45,7 +48,7 @@ def _rational_formula(options: Mapping[str, Any]) -> str:
 
 
 def returned_expression(run: Run) -> str:
-    """The code of a user's activation, as "x * F.gelu(x)", if that is a single `return`; otherwise empty."""
+    """Returns the code of a user's activation, as in "x * F.gelu(x)", if its body is a single `return`; else ""."""
     file, _, name = run.recipe.model.activation.name.rpartition(":")
     if not file:
         return ""

@@ -1,4 +1,4 @@
-"""Puts a study's differences beside our own results, which `make docs` writes into evidence.json."""
+"""Compares a study's differences with our published results, which `make docs` writes into evidence.json."""
 
 from collections.abc import Sequence
 from functools import cache
@@ -17,12 +17,12 @@ FILE = "evidence.json"
 DIGITS = 3
 CAPTION = (
     "Each dot is one of our models after long training, with its 95% confidence interval. A star is the mean of your "
-    "runs. A diamond is the paper's value, a training loss of one seed."
+    "runs. A diamond is the paper's value, which is based on the training loss of one seed."
 )
 
 
 class Model(NamedTuple):
-    """One of our set-ups, with the difference over all its long runs. `shape` is (layers, width, context length)."""
+    """One of our set-ups, with its mean difference over all long runs. `shape` is (layers, width, context length)."""
 
     shape: tuple[int, int, int]
     optimizer: str
@@ -37,14 +37,14 @@ class Model(NamedTuple):
 
 
 class Published(NamedTuple):
-    """A paper's difference, and the size of its model."""
+    """The difference that a paper reports, and the size of the paper's model."""
 
     parameters: int
     difference: float
 
 
 class ClaimEvidence(NamedTuple):
-    """A claim on the loss in one family of models. Our `models` are listed from the smallest."""
+    """Our results for one claim about the loss in one model family. `models` are sorted by size, smallest first."""
 
     title: str
     activation: str
@@ -54,7 +54,7 @@ class ClaimEvidence(NamedTuple):
     paper: Published | None
 
     def is_tested_by(self, comparison: Comparison) -> bool:
-        """Whether the comparison is of this pair in this family, and has a difference after long training."""
+        """Whether the comparison has this claim's activations and model family, and a difference from long runs."""
         difference = comparison.difference
         if comparison.partner is None or difference is None or difference.mean is None or comparison.is_first_look:
             return False
@@ -64,15 +64,18 @@ class ClaimEvidence(NamedTuple):
 
 @cache
 def our_evidence() -> list[ClaimEvidence]:
-    """The three claims of the README's figure."""
+    """Returns our results for the three claims in the README's figure."""
     return TypeAdapter(list[ClaimEvidence]).validate_json(files("actbench.report").joinpath(FILE).read_bytes())
 
 
-def evidence_table(family: ComparisonSet) -> Table:
-    """A row for each of the study's comparisons, beside our runs of its model. A note has our largest model's."""
+def evidence_table(comparison_set: ComparisonSet) -> Table:
+    """Returns a row for each of the study's comparisons, next to our result for the same model.
+
+    A note gives the results of our largest models.
+    """
     rows, largest = [], []
     for evidence in our_evidence():
-        for comparison in filter(evidence.is_tested_by, family.pretraining):
+        for comparison in filter(evidence.is_tested_by, comparison_set.pretraining):
             yours, name = comparison.difference, spelled(evidence.activation)
             assert yours is not None and yours.mean is not None
             alike = next((model for model in evidence.models if model.is_like(comparison)), None)
@@ -88,11 +91,11 @@ def evidence_table(family: ComparisonSet) -> Table:
             largest.append(f"{name} {_cell(top.mean, top.interval)} at {millions(top.parameters)}")
     columns = [text("difference"), number("your runs", "yours"), number("our runs of that model", "ours")]
     title = "Your runs beside ours: Δ loss in nats (95% CI); below zero is better"
-    note = f"Other set-ups give other results. Our largest models have: {'; '.join(largest)}. See docs/results.md."
+    note = f"Results depend on the set-up. In our largest models: {'; '.join(largest)}. See docs/results.md."
     return Table.of("evidence", title, columns, rows, [note])
 
 
 def _cell(mean: float, interval: Interval | None) -> str:
-    """Always with the same digits, so that a row fits a terminal."""
+    """Formats a difference with a fixed number of decimals, so that the row fits a terminal."""
     show = fixed(DIGITS, "+")
     return show(mean) if interval is None else f"{show(mean)} [{show(interval[0])}, {show(interval[1])}]"

@@ -14,22 +14,22 @@ from actbench.report.tables.scores import task_name
 from actbench.store import Run
 
 ONE_CHECKPOINT = (
-    "Intervals (95 %) over fine-tuning seeds hold for this checkpoint only. They are not corrected for the number of "
-    "comparisons, and no difference is tested."
+    "The 95% confidence intervals are over fine-tuning seeds, and hold for this checkpoint only. They are not "
+    "corrected for multiple comparisons, and no difference is tested."
 )
 
 
-def findings(family: ComparisonSet, shown: Collection[Comparison] = ()) -> dict[str, list[str]]:
+def findings(comparison_set: ComparisonSet, shown: Collection[Comparison] = ()) -> dict[str, list[str]]:
     """Returns each model's findings: a sentence for each comparison.
 
-    A comparison that is `shown` in another way gets no sentence.
+    Comparisons in `shown` get no sentence, because the page already displays them in a claim or a figure.
     """
-    untested = family.checkpoint_estimates
-    means = [comparison for comparison in family.means if not comparison.cohort.from_checkpoint]
-    controlled = _controlled_models(family)
+    untested = comparison_set.checkpoint_estimates
+    means = [comparison for comparison in comparison_set.means if not comparison.cohort.from_checkpoint]
+    controlled = _controlled_models(comparison_set)
     by_model = {}
-    for model, comparisons in grouped([*family.all, *means], lambda comparison: comparison.cohort.name).items():
-        baseline = family.baseline_of(comparisons[0].cohort)
+    for model, comparisons in grouped([*comparison_set.all, *means], lambda comparison: comparison.cohort.name).items():
+        baseline = comparison_set.baseline_of(comparisons[0].cohort)
         tested = [comparison for comparison in comparisons if comparison not in untested and comparison not in shown]
         sentences = [*_sentences(tested), *_without_baseline(tested, baseline), *control_notes(tested)]
         estimates = [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]
@@ -42,22 +42,22 @@ def findings(family: ComparisonSet, shown: Collection[Comparison] = ()) -> dict[
             all(comparison.is_baseline for comparison in comparisons) and comparisons[0].cohort.model not in controlled
         ):
             by_model[model] = [f"Only {baseline} was run: there is nothing to compare."]
-    if controlled and not any(comparison.difference for comparison in family.all):
+    if controlled and not any(comparison.difference for comparison in comparison_set.all):
         by_model[join(sorted(controlled))] = ["The tables of scores by task compare these models."]
     return by_model
 
 
-def _controlled_models(family: ComparisonSet) -> set[str]:
-    """The controls, and the models that they are compared with."""
-    models = {comparison.control.model for comparison in family.all if comparison.control}
-    for suite, controls in with_controls(family.suites, family.baseline).items():
+def _controlled_models(comparison_set: ComparisonSet) -> set[str]:
+    """Returns the names of the control models, and of the models that they are compared with."""
+    models = {comparison.control.model for comparison in comparison_set.all if comparison.control}
+    for suite, controls in with_controls(comparison_set.suites, comparison_set.baseline).items():
         if controls:
             models.update(each.model for each in (suite, *controls))
     return models
 
 
 def no_verdict_notes(comparisons: Sequence[Comparison]) -> list[str]:
-    """For the foot of a table: why each of these comparisons that is unfair, or rests on survivors, has no verdict."""
+    """Returns table notes that say why comparisons have no verdict, such as an unfair set-up or failed runs."""
     withheld = [
         each for each in comparisons if each.difference and each.difference.withheld not in (None, "not tested")
     ]
@@ -69,21 +69,24 @@ def no_verdict_notes(comparisons: Sequence[Comparison]) -> list[str]:
 
 
 def same_loss_notes(comparisons: Sequence[Comparison]) -> list[str]:
-    """A sentence for each pair whose pre-trainings end at equal losses, which rounding alone would prevent."""
+    """Returns a note for each activation whose final losses equal the baseline's exactly.
+
+    Different computations would differ at least by rounding, so the two must have computed the same function.
+    """
     notes = []
     for comparison in comparisons:
         partner, difference = comparison.partner, comparison.difference
         is_zero = difference is not None and difference.mean == 0 and not difference.sd
         if partner and is_zero and comparison.cohort.measure == "pretrain":
             notes.append(
-                f"{comparison.variant.label} has exactly the loss of {partner.label} in every pair, so it computed the "
-                "same. If it has a bound, that was never reached."
+                f"{comparison.variant.label} has exactly the same loss as {partner.label} in every pair, so the two "
+                "computed the same function. If it bounds its values, the bound was never reached."
             )
     return list(dict.fromkeys(notes))
 
 
 def _estimate(comparison: Comparison) -> str:
-    """A sentence with a checkpoint's difference over fine-tuning seeds, and the settings that a grid chose."""
+    """Describes a checkpoint's difference over fine-tuning seeds, with the settings that a grid search chose."""
     variant, partner, difference = comparison.variant, comparison.partner, comparison.difference
     assert partner and difference and difference.mean is not None
     chosen = "".join(f" at {choice.chosen.words}" for choice in variant.choices.values() if choice.others)
@@ -93,13 +96,13 @@ def _estimate(comparison: Comparison) -> str:
 
 
 def _sentences(comparisons: Sequence[Comparison]) -> Iterator[str]:
-    """The sentence of each finding. Tasks and texts that have no verdict for the same reason share one."""
+    """Yields a sentence for each finding. Tasks and corpora that have no verdict for the same reason share one."""
     places: dict[str, list[str]] = {}
     for comparison in comparisons:
-        if comparison.finding and not comparison.fails_control:  # `control_notes` says more about those
+        if comparison.finding and not comparison.fails_control:  # `control_notes` reports a failed control
             places.setdefault(sentence(comparison.finding), []).append(_task_or_text(comparison))
     for text, of_text in places.items():
-        where = join(place or "held-out text" for place in of_text) if any(of_text) else ""
+        where = join(place or "the validation data" for place in of_text) if any(of_text) else ""
         yield f"On {where}, {text}" if where else text
 
 
@@ -107,13 +110,13 @@ def _without_baseline(comparisons: Sequence[Comparison], baseline: str) -> Itera
     alone = [each for each in comparisons if each.partner is None and not each.is_baseline]
     for why, alike in grouped(alone, lambda each: each.cohort.why_not_found(baseline)).items():
         places = dict.fromkeys(map(_task_or_text, alike))
-        where = join(place or "held-out text" for place in places) if any(places) else ""
+        where = join(place or "the validation data" for place in places) if any(places) else ""
         labels = dict.fromkeys(each.variant.label for each in alike)
         yield f"{_no(where)} comparison is possible for {join(labels)} ({why})."
 
 
 def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
-    """A sentence for each task, and for pre-training, where all runs of an activation failed or are unfinished."""
+    """Yields a sentence for each task, or pre-training, where all runs of an activation failed or are unfinished."""
     one_per_cohort = {comparison.cohort: comparison for comparison in comparisons}
     for cohort, comparison in one_per_cohort.items():
         if cohort.unfinished and not isinstance(cohort, Suite):
@@ -126,7 +129,7 @@ def _no(where: str) -> str:
 
 
 def _task_or_text(comparison: Comparison) -> str:
-    """The task or text; empty for pre-training."""
+    """Returns the name of the comparison's task or evaluation corpus; empty for pre-training."""
     where = task_name(comparison) if comparison.cohort.task else comparison.cohort.text_label
     needs_kind = comparison.cohort.measure == "zero-shot" and not isinstance(comparison.cohort, Suite)
     return f"zero-shot {where}" if needs_kind else where
@@ -150,7 +153,7 @@ def _pretrained(runs: Sequence[Run]) -> list[str]:
     size = f"{value_range([model['parameters'] for model in models])} parameters"
     active = [model["active_parameters"] for model in models if "active_parameters" in model]
     if active:
-        size += f" ({value_range(active)} per token in mixtures of experts)"
+        size += f" ({value_range(active)} active per token in the mixtures of experts)"
     activations = {short_name(run.activation) for run in runs}
     tokens = value_range([run.summary["tokens"] for run in runs])
     texts = sorted({corpus_in_words(run.recipe.corpus) for run in runs})
@@ -167,12 +170,12 @@ def _imported(run: Run) -> str:
     sentence = f"{run.id} is the pretrained checkpoint {origin}: how it was trained is not recorded here."
     if swap is None:
         return sentence
-    moved = f"{100 * swap['relative']:.2g} % of their spread"
-    return f"{sentence} Its activation was swapped for {short_name(run.activation)}; its logits changed by {moved}."
+    change = f"{100 * swap['relative']:.2g}% of their standard deviation"
+    return f"{sentence} Its activation was swapped for {short_name(run.activation)}; its logits changed by {change}."
 
 
 def corpus_in_words(corpus: Corpus) -> str:
-    """As in "the data set wikitext"."""
+    """Describes a corpus for use in a sentence, as in "the data set wikitext"."""
     if corpus.source == "builtin":
         return "the built-in corpus, English prose from the documentation of Python and its libraries"
     if corpus.source == "hub":
@@ -181,7 +184,7 @@ def corpus_in_words(corpus: Corpus) -> str:
         return f"data generated for associative recall, with {corpus.pairs} pairs in each example"
     if corpus.source == "mixture":
         total = sum(part.weight for part in corpus.parts)
-        parts = [f"{100 * part.weight / total:.3g} % {corpus_in_words(part)}" for part in corpus.parts]
+        parts = [f"{100 * part.weight / total:.3g}% {corpus_in_words(part)}" for part in corpus.parts]
         return f"a mixture: {join(parts)}"
     assert corpus.source == "files", "a checkpoint is not pre-trained here"
     return f"the corpus in {join(corpus.files)}"

@@ -1,4 +1,4 @@
-"""What `actbench activations formula` finds: the file that it writes, its table, its figure and its last lines."""
+"""The output of `actbench activations formula`: the Python file, the table, the figure and the suggested command."""
 
 import hashlib
 import shlex
@@ -25,7 +25,7 @@ from actbench.store.atomic import write_text
 
 HEADER = "# Written by `actbench activations formula`, which replaces it only if it is unedited (checksum {})."
 BINS = 64
-TRY_LAYERS = 2  # of the decoder of `actbench try`
+TRY_LAYERS = 2  # the depth of the GPT that `actbench try` trains
 EXACT = '''
 
 LAYERS = [{names}]
@@ -40,7 +40,11 @@ def exact({inputs}, layer_idx: int):
 
 
 class Formulas:
-    """The formulas for what these runs have learned. `exact` is the first run's. Raises BadInput if there are none."""
+    """Closed-form formulas for the activations that the runs learned.
+
+    `simple` is the best fit to all layers of all runs, and `exact` reproduces each layer of the first run. Raises
+    BadInput if the runs have no learned function.
+    """
 
     def __init__(self, runs: Sequence[Run]):
         self.runs = runs
@@ -48,7 +52,7 @@ class Formulas:
         self.layers = [layer for layers in self.by_run for layer in layers]
         self.families = fit_families(self.layers)
         self.disagreement = disagreement(self.by_run)
-        self.bodies: list[list[str]] = []  # of `exact`, by layer
+        self.bodies: list[list[str]] = []  # the lines of code of `exact`, by layer
         self.why_no_exact = ""
         try:
             self.bodies = _bodies(self.by_run[0])
@@ -56,7 +60,7 @@ class Formulas:
             self.why_no_exact = str(reason)
 
     def source(self) -> str:
-        """The Python file. It imports nothing but torch."""
+        """Returns the source code of the Python file, which imports only torch."""
         best, first = self.families[0], self.runs[0]
         is_gated = self.layers[0].module.gated
         inputs, result = ("x, value", f"({best.expression}) * value") if is_gated else ("x", best.expression)
@@ -73,37 +77,38 @@ class Formulas:
         return f"{_header(code)}\n{code}"
 
     def write(self, path: Path) -> None:
-        """Writes the file. Raises BadInput as `check_output` does."""
+        """Writes the Python file. Raises BadInput if `check_output` refuses the path."""
         check_output(path)
         path.parent.mkdir(parents=True, exist_ok=True)
         write_text(path, self.source())
 
     def table(self) -> Table:
-        """Each family's formula and error, the best first."""
+        """Returns a table with the fitted formula and the error of each function family, the best first."""
         columns = [text("family"), text("formula", "expression"), number("error", show=_percent)]
         title = f"Fits to {plural(len(self.layers), 'learned function')} of {plural(len(self.runs), 'run')}"
         return Table.of("formulas", title, columns, map(asdict, self.families), self.notes())
 
     def notes(self) -> list[str]:
-        """How to read the errors, how far the runs agree, and what could not be done."""
+        """Returns notes that define the error, say how well the runs agree, and name what could not be done."""
         notes = [
-            "Error: the root mean square on the inputs that the layers get, over the outputs' standard deviation. It "
-            "includes how far the layers and runs differ. The first row is `simple`; only training tells if it is good."
+            "Error: the RMS error on the layers' actual inputs, divided by the standard deviation of their outputs. It "
+            "includes the variation between layers and runs. The first row is `simple`. Only training can show how "
+            "good it is."
         ]
         if self.disagreement is not None:
             by_layer = join(
                 f"{_percent(value)} in {panel_title(slot).lower()}" for slot, value in self.disagreement.items()
             )
-            notes.append(f"Between the runs, a function's standard deviation is {by_layer}, in the same unit.")
+            notes.append(f"Between the runs, a function's standard deviation is {by_layer}, on the scale of the error.")
         elif len(self.runs) > 1:
             notes.append("The runs have different numbers of layers, so their agreement is not measured.")
         variants = [variant for cohort in cohorts(self.runs) for variant in cohort.variants]
         if len(variants) > 1:
-            notes.append(
-                f"The runs differ in more than their seeds: they are of {len(variants)} set-ups, which are pooled."
-            )
+            notes.append(f"The runs differ in more than their seeds: the fit pools runs of {len(variants)} set-ups.")
         if any(layer.module.whole_row for layer in self.layers):
-            notes.append("The learned function normalises each token's row. `simple` has the mean norms built in.")
+            notes.append(
+                "The learned function normalises each token's vector. `simple` uses the mean norms as constants."
+            )
         if self.why_no_exact:
             notes.append(f"There is no `exact`: {self.why_no_exact}.")
         elif len(self.bodies) != TRY_LAYERS:
@@ -111,7 +116,7 @@ class Formulas:
         return notes
 
     def command(self, path: Path) -> str:
-        """The command that tests the formulas, on seeds that the fit has not seen."""
+        """Returns the `actbench try` command that evaluates the formulas, on seeds that were not used for the fit."""
         functions = [f"{path}:simple", f"{path}:exact"] if self.bodies else [f"{path}:simple"]
         first_seed = 1 + max((run.seed for run in self.runs if run.seed != GRID_SEED), default=-1)
         words = ["actbench", "try", *functions, "--against", "relu2", "--set", f"seed={first_seed}"]
@@ -120,7 +125,7 @@ class Formulas:
         return strip_control_chars(shlex.join(words))
 
     def facts(self, path: Path) -> dict[str, object]:
-        """JSON data."""
+        """Returns the results as JSON data."""
         return {
             "file": str(path),
             "runs": [run.id for run in self.runs],
@@ -132,7 +137,7 @@ class Formulas:
         }
 
     def plot(self, path: Path) -> None:
-        """Draws a panel for each family: its fit over the learned functions, above a histogram of their inputs."""
+        """Draws a panel for each function family: its fit, the learned functions, and a histogram of their inputs."""
         inputs = torch.cat([layer.x for layer in self.layers])
         low, high = inputs.quantile(inputs.new_tensor([0.002, 0.998])).tolist()
         x = torch.linspace(low, high, 200, dtype=torch.float64)
@@ -148,7 +153,7 @@ class Formulas:
 
 
 def check_output(path: Path) -> None:
-    """Raises BadInput unless the path is for a new Python file, or for one that is exactly as this command wrote it."""
+    """Raises BadInput unless `path` is a new Python file, or an unedited file that this command wrote earlier."""
     if path.suffix != ".py":
         raise BadInput(Problem("the file must end in .py", str(path)))
     if not path.exists():
@@ -169,4 +174,4 @@ def _bodies(layers: Sequence[Learned]) -> list[list[str]]:
 
 
 def _percent(fraction: float) -> str:
-    return f"{100 * fraction:.1f} %"
+    return f"{100 * fraction:.1f}%"

@@ -1,4 +1,4 @@
-"""The tables and figures of `actbench analyze`, which inspects trained models, and the table of curves' shapes."""
+"""The tables and figures of `actbench analyze`, which inspects trained models, and the table of activation shapes."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -34,7 +34,7 @@ BAND = "Lines are means over seeds; bands span the lowest to the highest seed."
 
 
 class Analysis(NamedTuple):
-    """How one kind of analysis is read and shown."""
+    """Describes how to read and display one kind of analysis."""
 
     title: str
     quantities: Callable[[Run], Quantities]  # reads them from a run's analysis.json
@@ -45,10 +45,11 @@ class Analysis(NamedTuple):
 
 
 def named_apart(analyses: Iterable[Run], model_names: Mapping[str, str]) -> dict[str, Variant]:
-    """Groups analyses into variants, each under a name that says which model it is.
+    """Groups analysis runs into variants, and returns the variants under names that identify their models.
 
-    That is its recipe's name with the keys that differ. These do not tell two folders "checkpoint-500" apart, or two
-    texts. There, the name is taken from `model_names`, which are by the ID of the analysed run.
+    A name is normally the recipe's name plus the keys that differ. That cannot distinguish two folders called
+    "checkpoint-500", or two corpora. In those cases the name comes from `model_names`, which is keyed by the ID of the
+    analysed run.
     """
     groups = cohorts(analyses)
     namesakes = grouped(groups, lambda cohort: cohort.runs[0].recipe.name)
@@ -68,7 +69,10 @@ def named_apart(analyses: Iterable[Run], model_names: Mapping[str, str]) -> dict
 
 
 def analysis_table(variants: Variants, *, by_layer: bool) -> Table:
-    """A row for each variant and layer (and matrix) of one analysis, or for each variant with means over layers."""
+    """Returns the table of one analysis: a row per variant and layer if `by_layer`, else means over the layers.
+
+    The rank analysis also has a row for each weight matrix.
+    """
     name = _analysis_of(variants)
     analysis = ANALYSES[name]
     keys = ["layer"] if by_layer else []
@@ -94,7 +98,7 @@ def analysis_table(variants: Variants, *, by_layer: bool) -> Table:
 
 
 def _sample_notes(variants: Variants) -> list[str]:
-    """Says how much text each variant was measured on. That differs where a short text meets two tokenizers."""
+    """Says how many tokens each variant was measured on. Two tokenizers give different counts on a short corpus."""
     names_by_sample: dict[str, list[str]] = {}
     for name, variant in variants.items():
         findings = variant.first.read(FINDINGS, dict)
@@ -102,7 +106,7 @@ def _sample_notes(variants: Variants) -> list[str]:
             sample = f"{findings['tokens']} tokens in sequences of {findings['tokens'] // findings['sequences']}"
             names_by_sample.setdefault(sample, []).append(name)
     if len(names_by_sample) == 1:
-        return [f"Each model has read {sample}." for sample in names_by_sample]
+        return [f"Each model was measured on {sample}." for sample in names_by_sample]
     return [f"{join(names)}: measured on {sample}." for sample, names in names_by_sample.items()]
 
 
@@ -142,13 +146,16 @@ def _lines_by_depth(
 
 
 def plot_similarity(variants: Variants, colour_of: Colours, path: Path) -> None:
-    """Draws the cosines of all pairs of depths, one map per variant, means over seeds. 0 is the embeddings."""
+    """Draws a heat map per variant of the cosine similarity between all pairs of depths, averaged over seeds.
+
+    Depth 0 is the embeddings.
+    """
     maps = []
     for name, variant in list(variants.items())[:MAX_MAPS]:
         cosines = np.mean([result["cosines"] for result in results(variant, SimilarityFindings)], axis=0)
         depths = [str(depth) for depth in range(len(cosines))]
         maps.append(HeatMap(name, depths, depths, cosines))
-    note = "0 is the first block's input; the others are the blocks' outputs. Mean cosine over all tokens."
+    note = "Depth 0 is the first block's input; the others are the blocks' outputs. Mean cosine over all tokens."
     save(heat_figure(maps, "cosine", 1.0, [note], axis_label="depth"), path)
 
 
@@ -168,7 +175,7 @@ def plot_histograms(variants: Variants, colour_of: Colours, path: Path) -> None:
                     x = (edges[:-1] + edges[1:]) / 2
                     y = np.where(fractions > 0, fractions, np.nan)  # a logarithmic axis has no zero
                     lines.append(Line(name, colour_of[name], x, y, width=1.1))
-            panels.append(LinePanel(f"{panel_title(slot)}, {side}", "value", "share of values", lines, log="y"))
+            panels.append(LinePanel(f"{panel_title(slot)}, {side}", "value", "fraction of values", lines, log="y"))
     save(line_figure(panels, 4), path)
 
 
@@ -245,15 +252,16 @@ RANK = Analysis(
         number("effective rank", "effective_rank", mean_and_sd(1)),
         number("of full (%)", "effective_rank_share", mean_and_sd(1, 100)),
         number("of a random matrix's (%)", "effective_rank_of_random", mean_and_sd(1, 100)),
-        number("above 1 % of largest (%)", "share_above_1_percent", mean_and_sd(1, 100)),
+        number("above 1% of largest (%)", "share_above_1_percent", mean_and_sd(1, 100)),
         number("stable rank", "stable_rank", mean_and_sd(2)),
     ],
-    "Effective rank: exp of the entropy of the singular values (Roy & Vetterli 2007). Above 1 %: the share of singular "
-    "values larger than a hundredth of the largest. Stable rank: the sum of squared singular values over the largest "
-    "square. Less square matrices have higher ranks by chance alone, so compare those of one shape.",
+    "Effective rank: the exponential of the entropy of the singular values (Roy & Vetterli 2007). Above 1%: the "
+    "fraction of singular values that exceed 1% of the largest. Stable rank: the sum of the squared singular values, "
+    "divided by the square of the largest. Matrices that are further from square have higher ranks by chance alone, "
+    "so compare only matrices of the same shape.",
     {
-        "effective_rank_of_random": "effective / random's rank",
-        "share_above_1_percent": "share above 1 %",
+        "effective_rank_of_random": "effective rank / random",
+        "share_above_1_percent": "fraction above 1%",
         "stable_rank": "stable rank",
     },
     {"": (plot_by_depth, BAND)},
@@ -262,11 +270,14 @@ SIMILARITY = Analysis(
     "Similarity of hidden states between layers",
     _similarities,
     [number("cosine of input and output", "cosine", mean_and_sd(4))],
-    "Cosine between a block's input and output, averaged over all tokens.",
+    "Cosine similarity between a block's input and output, averaged over all tokens.",
     {"cosine": "cosine"},
     {
-        "": (plot_similarity, "Cosine of a token's states at two depths; 0 is the first block's input."),
-        "-adjacent": (plot_by_depth, f"Cosine between each block's input and output. {BAND}"),
+        "": (
+            plot_similarity,
+            "Cosine similarity of a token's hidden states at two depths; 0 is the first block's input.",
+        ),
+        "-adjacent": (plot_by_depth, f"Cosine similarity between each block's input and output. {BAND}"),
     },
 )
 ACTIVITY = Analysis(
@@ -283,8 +294,8 @@ ACTIVITY = Analysis(
         number("gradient norm", "gradient_norm", mean_and_sd(4)),
         number("of the FFN", "feed_forward_gradient_norm", mean_and_sd(4)),
     ],
-    "Dead: output 0 and gradient 0 for every token. Weak: a root mean square output of at most 1 % of the layer's. "
-    "Gradient norms are L2, of the mean loss over the text.",
+    "Dead: the output and the gradient are 0 for every token. Weak: the unit's RMS output is at most 1% of the "
+    "layer's. Gradient norms are L2 norms, for the mean loss over the evaluated tokens.",
     {
         "dead_share": "share of dead units",
         "weak_share": "share of weak units",
@@ -305,9 +316,9 @@ UNITS = Analysis(
         number("active (%)", "share_needed", mean_and_sd(1, 100)),
         number("max activation", "largest_input", mean_and_sd(1)),
     ],
-    "Active: the neurons that a token keeps if those that add least to the output are dropped until perplexity has "
-    "risen by 1 % (CETT). Max activation: the largest magnitude in the down projection's input; over layers, their "
-    "maximum.",
+    "Active: the neurons that remain per token when those that contribute least to the output are dropped until "
+    "perplexity rises by 1% (CETT). Max activation: the largest magnitude in the down projection's input. Over "
+    "layers, it is the maximum, not the mean.",
     {"share_needed": "share of active neurons", "largest_input": "max activation"},
     {"": (plot_by_depth, BAND)},
 )
@@ -328,7 +339,7 @@ def rank_history(runs: Sequence[Run]) -> list[dict[str, object]]:
 
 
 def rank_history_table(history: Sequence[Mapping[str, object]]) -> Table:
-    """The rows of `rank_history`."""
+    """Returns the table of the rows that `rank_history` gives."""
 
     def of_one_run(column: Column) -> Column:
         return replace(column, show=lambda rank: column.show(mean_sd([rank])))
@@ -359,25 +370,30 @@ def plot_rank_history(history: Sequence[Mapping[str, object]], runs: Sequence[Ru
 
 
 def shapes_table(models: Sequence[ModelCurves], slots: Sequence[str] | None = None) -> Table:
-    """A row for each model and slot, or each of `slots`. Raises BadInput for a slot that no model has."""
+    """Returns a row that describes the activation's curve for each model and layer, or only for those in `slots`.
+
+    Raises BadInput if no model has one of the `slots`.
+    """
     slots = chosen_slots(models, slots)
     rows = [_shape_row(model, slot) for model in models for slot in slots if slot in model.slots]
     columns = [
         text("model"),
         text("layer", "slot", panel_title),
-        number("rises", show=lambda share: f"{100 * share:.0f} %"),
+        number("rises", show=lambda share: f"{100 * share:.0f}%"),
         number("turns"),
         number("lowest", show=fixed(3)),
         number("at", "lowest_at", fixed(2)),
         text("nearest"),
         *(number(f"to {name}", f"distance.{name}", "{rms:.3f} ({max:.2f})".format_map) for name in REFERENCES),
-        number("to start", "drift_rms", fixed(3)),
+        number("to init", "drift_rms", fixed(3)),
     ]
     monotone = sum(row["turns"] == 0 for row in rows)
     notes = [
-        f"{monotone} of {len(rows)} curves are monotone, without a turn from rising to falling or back.",
-        "rises: the share of the interval on which the curve rises. lowest, at: its minimum, and the input there.",
-        f"to: the root mean square difference, in brackets the largest. Initial curve: {initial_label(models)}.",
+        f"{monotone} of {len(rows)} curves are monotone. turns: changes between rising and falling.",
+        "rises: the fraction of the interval on which the curve increases. lowest, at: its minimum, and the input "
+        "there.",
+        "to: the RMS difference from that curve, with the largest difference in brackets. Initial curve: "
+        f"{initial_label(models)}.",
         *whole_row_notes(models),
     ]
     return Table.of("shapes", "The shape of each curve on [−3, 3]", columns, rows, notes)

@@ -1,4 +1,4 @@
-"""The methods paragraph of a paper, written from the runs: as Markdown and as LaTeX."""
+"""Writes the methods paragraph of a paper from the runs, as Markdown and as LaTeX."""
 
 import math
 import re
@@ -16,9 +16,10 @@ from actbench.report.declared import declared_by, returned_expression
 from actbench.report.findings import corpus_in_words
 from actbench.report.numbers import count, join, millions, plural, value_range
 from actbench.report.quantities import WORDINGS
-from actbench.report.spelling import spelled, task_title
+from actbench.report.spelling import spelled
+from actbench.report.tables.grids import recipes_with_tuned_rate
 from actbench.report.tables.latex import latex
-from actbench.report.tables.scores import task_marks
+from actbench.report.tables.scores import marked_task_titles
 from actbench.report.tables.setup import TOKENIZERS, coefficient_settings
 from actbench.report.tables.table import markdown, value_at
 from actbench.store import Run
@@ -27,7 +28,7 @@ PREAMBLE = "% \\usepackage{amsmath}\n"
 
 
 class Formula(NamedTuple):
-    """Mathematics, as LaTeX."""
+    """A mathematical expression in LaTeX."""
 
     source: str
 
@@ -38,13 +39,13 @@ class Code(NamedTuple):
     source: str
 
 
-Piece = str | Formula | Code
+Segment = str | Formula | Code
 
 
 class Methods(NamedTuple):
-    """A paragraph. Its pieces are joined without spaces."""
+    """A paragraph made of text, formulas and code. The segments are concatenated without added spaces."""
 
-    pieces: Sequence[Piece]
+    segments: Sequence[Segment]
 
     def to_markdown(self) -> str:
         return self._written(markdown, "`{}`")
@@ -54,20 +55,23 @@ class Methods(NamedTuple):
 
     def _written(self, escape: Callable[[str], str], code: str, *, escapes_code: bool = False) -> str:
         text = ""
-        for piece in self.pieces:
-            if isinstance(piece, Formula):
-                text += f"${piece.source}$"
-            elif isinstance(piece, Code):
-                text += code.format(escape(piece.source) if escapes_code else piece.source)
+        for segment in self.segments:
+            if isinstance(segment, Formula):
+                text += f"${segment.source}$"
+            elif isinstance(segment, Code):
+                text += code.format(escape(segment.source) if escapes_code else segment.source)
             else:
-                text += " " * piece.startswith(" ") + escape(piece) + " " * piece.endswith(" ")
+                text += " " * segment.startswith(" ") + escape(segment) + " " * segment.endswith(" ")
         return text.strip() + "\n"
 
 
-def methods(family: ComparisonSet, grids: Sequence[Sequence[Run]], keys: Sequence[str] = ()) -> Methods | None:
-    """None if nothing was pre-trained here. `grids` are the tuning runs of each grid, and `keys` what they vary."""
-    compared = [each.cohort for each in family.pretraining if each.finding and not each.is_first_look]
-    models = list(dict.fromkeys(compared or [each.cohort for each in family.pretraining]))
+def methods(comparison_set: ComparisonSet, grids: Sequence[Sequence[Run]], keys: Sequence[str] = ()) -> Methods | None:
+    """Returns the methods paragraph, or None if the study has no pre-training runs.
+
+    `grids` holds the tuning runs of each grid search, and `keys` are the keys that the searches vary.
+    """
+    compared = [each.cohort for each in comparison_set.pretraining if each.finding and not each.is_first_look]
+    models = list(dict.fromkeys(compared or [each.cohort for each in comparison_set.pretraining]))
     if not models:
         return None
     sentences = [
@@ -77,17 +81,17 @@ def methods(family: ComparisonSet, grids: Sequence[Sequence[Run]], keys: Sequenc
         *_tuning(models, grids),
         *_tuning_of_other_keys(grids, keys),
         *_coefficients(models),
-        *_pairing(family, models),
-        *_downstream(family, models),
-        *_test(family, models),
+        *_pairing(comparison_set, models),
+        *_downstream(comparison_set, models),
+        *_test(comparison_set, models),
     ]
-    return Methods([*_activations(family, models), *(f" {sentence}" for sentence in sentences)])
+    return Methods([*_activations(comparison_set, models), *(f" {sentence}" for sentence in sentences)])
 
 
-def _activations(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[Piece]:
+def _activations(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[Segment]:
     variants = [variant for model in models for variant in model.variants]
     labels = dict.fromkeys(spelled(variant.label) for variant in variants)
-    baselines = dict.fromkeys(spelled(each.variant.label) for each in family.pretraining if each.is_baseline)
+    baselines = dict.fromkeys(spelled(each.variant.label) for each in comparison_set.pretraining if each.is_baseline)
     others = [label for label in labels if label not in baselines]
     yield f"We compare {join(others)} with {join(baselines)}." if others and baselines else f"We train {join(labels)}."
     names_gate = False
@@ -103,8 +107,8 @@ def _activations(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[Pi
         yield from (" The gate ", Formula("g"), " and the value ", Formula("v"), " are two projections of the input.")
     if resized := dict.fromkeys(spelled(each.label) for each in variants if _has_another_width(each.first)):
         gap = max(abs(each.parameters / model.parameters - 1) for model in models for each in model.variants)
-        yield f" With {join(resized)}, the feed-forward block has another width, to match the baseline's size."
-        yield f" The parameter counts of a model differ by at most {math.ceil(1000 * gap) / 10:g}%."
+        yield f" With {join(resized)}, we adjust the feed-forward width to match the baseline's parameter count."
+        yield f" Within a model, the parameter counts differ by at most {math.ceil(1000 * gap) / 10:g}%."
 
 
 def _has_another_width(run: Run) -> bool:
@@ -112,7 +116,7 @@ def _has_another_width(run: Run) -> bool:
 
 
 def _for_each(models: Sequence[Cohort], describe: Callable[[Run], str]) -> Iterator[str]:
-    """A sentence for each description. Models with the same description share it."""
+    """Yields a sentence for each distinct description. Models with the same description share a sentence."""
     by_description = grouped(models, lambda model: describe(model.variants[0].first))
     for description, alike in by_description.items():
         subject = f"The model {alike[0].name}" if len(alike) == 1 else f"Each of {join(each.name for each in alike)}"
@@ -150,7 +154,7 @@ def _optimizer(run: Run) -> str:
     name = "AdamW"
     if optimizer.kind == "muon":
         rate = f"peak learning rate {optimizer.muon_lr:g}, " if optimizer.muon_lr else ""
-        name = f"Muon for its matrices ({rate}momentum {optimizer.muon_momentum:g}), and otherwise AdamW"
+        name = f"Muon for its weight matrices ({rate}momentum {optimizer.muon_momentum:g}), and otherwise AdamW"
     settings = [f"β = ({optimizer.betas[0]:g}, {optimizer.betas[1]:g})", f"weight decay {optimizer.weight_decay:g}"]
     if optimizer.clip_norm:
         settings.append(f"gradient clipping at {optimizer.clip_norm:g}")
@@ -164,8 +168,8 @@ def _optimizer(run: Run) -> str:
 
 
 def _coefficients(models: Sequence[Cohort]) -> Iterator[str]:
-    """How the activations' own parameters are trained, where they have any."""
-    places: dict[str, dict[str, list[str]]] = {}  # by description, the models of each activation
+    """Yields sentences on how the activations' own parameters are trained, if they have any."""
+    places: dict[str, dict[str, list[str]]] = {}  # description -> activation -> models
     for model in models:
         for variant in model.variants:
             rate, schedule = coefficient_settings(variant.first).values()
@@ -189,24 +193,25 @@ def _range_of_rates(runs: Sequence[Run]) -> str:
 
 def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterator[str]:
     tried = grouped((run for grid in grids for run in grid), lambda run: run.recipe.name)
-    tuned: list[Cohort] = []
-    untuned: list[Cohort] = []
-    for model in models:
-        rates = {run.recipe.optimizer.lr for run in tried.get(model.runs[0].recipe.name, ())}
-        (tuned if len(rates) > 1 else untuned).append(model)
+    with_tuned_rate = recipes_with_tuned_rate(grids)
+    tuned = [model for model in models if model.runs[0].recipe.name in with_tuned_rate]
+    untuned = [model for model in models if model.runs[0].recipe.name not in with_tuned_rate]
     if tuned:
         runs = [run for model in tuned for run in tried[model.runs[0].recipe.name]]
         ranges = grouped(tuned, lambda model: _range_of_rates(tried[model.runs[0].recipe.name]))
-        spans = [f"{span} in {join(model.name for model in those)}" for span, those in ranges.items()]
+        spans = [f"{span} in {join(model.name for model in group)}" for span, group in ranges.items()]
         where = f"In {join(model.name for model in tuned)}, we" if untuned else "We"
         yield (
-            f"{where} tune the peak learning rate of each activation on a separate seed, by the validation loss, "
+            f"{where} tune the peak learning rate of each activation by validation loss on a separate seed, "
             f"over a grid {', and '.join(spans if len(spans) > 1 else ranges)}."
         )
         points = {(run.recipe.name, activation_label(run.recipe.model), run.recipe.optimizer.lr) for run in runs}
         used = [variant.first.recipe for model in tuned for variant in model.variants]
         if any((each.name, activation_label(each.model), each.optimizer.lr) not in points for each in used):
-            yield "We train at the vertex of the parabola through the best learning rate and its two neighbours."
+            yield (
+                "We then use the learning rate at the minimum of the parabola through the best grid point and its two "
+                "neighbours."
+            )
     for model in untuned:
         rates = {variant.first.recipe.optimizer.lr for variant in model.variants}
         if all(is_extrapolated(variant.first, grids) for variant in model.variants):
@@ -237,25 +242,24 @@ def _by_activation(variants: Sequence[Variant]) -> str:
     return join(f"{each.first.recipe.optimizer.lr:g} ({spelled(each.label)})" for each in variants)
 
 
-def _pairing(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
+def _pairing(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
     seeds = value_range([len(variant.runs) for model in models for variant in model.variants])
     yield (
         f"Each activation is trained with {seeds} {'seed' if seeds == '1' else 'seeds'}. Runs with the same seed form "
-        "a pair: they see the same batches, and weights of the same shape start from the same values."
+        "a pair: they see the same batches, and weights of the same shape are initialised identically."
     )
-    failed = [run for run in family.unfinished if run.kind == "pretrain" and run.status == "failed"]
+    failed = [run for run in comparison_set.unfinished if run.kind == "pretrain" and run.status == "failed"]
     if failed:
         labels = join(dict.fromkeys(spelled(activation_label(run.recipe.model)) for run in failed))
-        yield f"We do not test an activation with a failed run; {plural(len(failed), 'run')} failed, with {labels}."
+        yield f"We do not test activations that have a failed run ({plural(len(failed), 'run')} failed, with {labels})."
 
 
-def _downstream(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
+def _downstream(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
     hashes = {model.model_hash for model in models}
-    suites = [suite for suite in family.suites if suite.model_hash in hashes and suite.quantity == "score"]
+    suites = [suite for suite in comparison_set.suites if suite.model_hash in hashes and suite.quantity == "score"]
     descriptions: dict[str, list[str]] = {}
     for suite in suites:
-        marks = {task: task_marks(part.runs[0]) for task, part in suite.parts.items()}
-        tasks = join(task_title(task) + (f" ({', '.join(marks[task])})" if marks[task] else "") for task in marks)
+        tasks = join(marked_task_titles(suite))
         description = f"evaluate {{}} zero-shot on {tasks.replace('{', '{{').replace('}', '}}')}"
         if suite.measure == "finetune":
             n_seeds = len({seeds for seeds in suite.rows[0].runs if seeds[0] == suite.rows[0].first.seed})
@@ -268,8 +272,8 @@ def _downstream(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str
         yield "Scores are averaged within each pre-training seed before they are tested."
 
 
-def _test(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
-    tested = [each for each in family.with_derived if each.finding]
+def _test(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
+    tested = [each for each in comparison_set.with_derived if each.finding]
     if not tested:
         return
     yield (
@@ -277,7 +281,7 @@ def _test(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
         "t-tests over the seeds at the 5% level, with Holm's correction for the comparisons within each model and "
         "metric, and the 95% confidence intervals are widened to agree with the corrected tests."
     )
-    claimed = dict.fromkeys(_subject(each) for each in tested if family.claim_of(each))
+    claimed = dict.fromkeys(_subject(each) for each in tested if comparison_set.claim_of(each))
     if len(claimed) == 1:
         yield f"Our hypothesis on {join(claimed)} was stated before the runs, and is tested without correction."
     elif claimed:
@@ -285,6 +289,6 @@ def _test(family: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
 
 
 def _subject(comparison: Comparison) -> str:
-    """As in "the loss of RAF in bert"."""
+    """Names what a hypothesis is about, as in "the loss of RAF in bert"."""
     cohort = comparison.cohort
     return f"the {WORDINGS[cohort.quantity].noun} of {spelled(comparison.variant.label)} in {cohort.model}"

@@ -1,4 +1,4 @@
-"""Numbers as text: a true minus sign, no false precision, and a dash where there is no value."""
+"""Formats numbers for display: a true minus sign, no false precision, and a dash for a missing value."""
 
 import math
 from collections.abc import Callable, Iterable, Sequence
@@ -10,11 +10,11 @@ if TYPE_CHECKING:
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
 SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding error, shown as zero
-MORE_DIGITS = 3  # than usual, at most, for a whole column
+MORE_DIGITS = 3  # the most decimals that a whole column gains because one of its values is small
 
 
 class NumberFormat(NamedTuple):
-    """How one kind of result is shown."""
+    """The unit, precision and better direction of one kind of result."""
 
     unit: str
     digits: int  # in tables; sentences and figures have one fewer
@@ -28,7 +28,7 @@ LOSS, SCORE = NumberFormat("nats", 4, -1), NumberFormat("points", 2, +1)
 
 
 def scale_of(task: str | None) -> NumberFormat:
-    """A task has scores; without one, results are losses."""
+    """Returns the format of scores if there is a task, and otherwise the format of losses."""
     return LOSS if task is None else SCORE
 
 
@@ -52,14 +52,17 @@ def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
 
     def show(value: float) -> str:
         text = f"{value:{sign},.{digits}f}"
-        is_zero = not text.strip("-0.")  # a minus would then say more than the digits show
+        is_zero = not text.strip("-0.")  # avoids "−0.00"
         return text.replace("-", "" if is_zero else MINUS)
 
     return show
 
 
 class Rounded(str):
-    """Numbers as text, with more than the `usual` decimals if they are small. A column can show them with others."""
+    """Formatted numbers that keep their values, so that a column can reformat them with equal decimals.
+
+    `digits` is larger than `usual` if the numbers are small.
+    """
 
     template: str  # as in "{} ± {}"
     numbers: tuple[float, ...]
@@ -74,25 +77,28 @@ class Rounded(str):
         return text
 
     def __str__(self) -> str:
-        return self  # or a column's `str` would make plain text of it
+        return self  # keeps the subclass when a column formats the cell with `str`
 
 
 class Bold(str):
-    """A cell that is the best of its column."""
+    """A cell that is shown in bold, because it is the best of its column."""
 
     def __str__(self) -> str:
         return self
 
 
 def digits_of_width(width: float) -> int:
-    """The decimals that show an interval's width with two significant digits, or with one if that is 3 or more."""
+    """Returns the decimals that show an interval's width to two significant digits (one, if the first is 3 to 9)."""
     exponent = math.floor(math.log10(width))
     return min(MAX_DIGITS, max(0, -exponent + (width < 3 * 10**exponent)))
 
 
 def with_equal_digits(column: Sequence[str]) -> list[str]:
-    """The cells, with one number of decimals for all numbers of one kind: the most that any needs, within reason."""
-    digits: dict[int, int] = {}  # by the usual number, which tells losses from scores
+    """Reformats a column so that all numbers of one kind have the same number of decimals.
+
+    That number is the largest that any cell needs, but at most MORE_DIGITS more than usual.
+    """
+    digits: dict[int, int] = {}  # keyed by `usual`, which differs between losses and scores
     for cell in column:
         if isinstance(cell, Rounded):
             digits[cell.usual] = max(digits.get(cell.usual, 0), min(cell.digits, cell.usual + MORE_DIGITS))
@@ -105,14 +111,14 @@ def with_equal_digits(column: Sequence[str]) -> list[str]:
 
 
 def with_mark(cell: str, mark: str) -> str:
-    """Appends a mark, such as a dagger. The column can still change the cell's digits."""
+    """Appends a mark, such as a dagger. A `Rounded` cell stays one, so its column can still reformat it."""
     if isinstance(cell, Rounded):
         return Rounded.of(cell.template + mark, cell.numbers, cell.usual, cell.digits, cell.sign)
     return cell + mark
 
 
 def significant(value: float, digits: int, sign: str = "") -> str:
-    """The number with `digits` decimals, or more if it would look like zero."""
+    """Formats a number with `digits` decimals, or with more if it would otherwise look like zero."""
     return Rounded.of("{}", [value], digits, digits_for([value], digits), sign)
 
 
@@ -122,13 +128,13 @@ class MeanSd(TypedDict):
 
 
 def mean_sd(values: Iterable[float]) -> MeanSd:
-    """The mean and sample standard deviation as JSON data; one value has no deviation."""
+    """Returns the mean and the sample standard deviation as JSON data. The sd of a single value is None."""
     numbers = [float(value) for value in values]
     return {"mean": fmean(numbers), "sd": stdev(numbers) if len(numbers) > 1 else None}
 
 
 def mean_and_sd(digits: int, factor: float = 1) -> Callable[[MeanSd], str]:
-    """Formats {"mean", "sd"}, times `factor`, as 5.012 ± 0.004, or the mean alone of a single seed."""
+    """Returns a formatter of {"mean", "sd"} times `factor`, as in "5.012 ± 0.004". One seed shows only the mean."""
 
     def show(spread: MeanSd) -> str:
         values = [factor * value for value in (spread["mean"], spread["sd"]) if value is not None]
@@ -143,7 +149,7 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
         return NOTHING
     if ends is None:
         return significant(value, digits, sign)
-    # The ends set the precision: a mean near zero in a wide interval is known no better than any other.
+    # The interval sets the decimals: a mean near zero in a wide interval is not precise enough to need more.
     return Rounded.of("{} [{}, {}]", [value, *ends], digits, digits_for(ends, digits), sign)
 
 
@@ -179,13 +185,13 @@ def millions(parameters: float) -> str:
 
 
 def other_size(parameters_ratio: float | None) -> str:
-    """Formats the ratio of two models' sizes, as in "68.0 % more parameters"."""
+    """Formats the ratio of two models' sizes, as in "68.0% more parameters"."""
     excess = (parameters_ratio or 1) - 1
-    return f"{100 * abs(excess):.1f} % {'more' if excess > 0 else 'fewer'} parameters"
+    return f"{100 * abs(excess):.1f}% {'more' if excess > 0 else 'fewer'} parameters"
 
 
 def value_range(values: Sequence[float], show: Callable[[float], str] = count) -> str:
-    """Formats the minimum and the maximum, as in "100 to 300"; only one if they look the same."""
+    """Formats the minimum and the maximum, as in "100 to 300", or one number if both format the same."""
     return " to ".join(dict.fromkeys((show(min(values)), show(max(values)))))
 
 

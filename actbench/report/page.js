@@ -1,8 +1,8 @@
-// The choice between light and dark, sorting of tables, and the loss curves: one uPlot chart a model.
+// The light/dark theme switch, table sorting, and the loss curves (one uPlot chart per model).
 (() => {
   "use strict";
 
-  // A file that is opened from disk may have no storage: the choice then lasts as long as the page.
+  // A page that is opened from disk may have no localStorage. The theme is then kept only until the page closes.
   const root = document.documentElement;
   try { root.dataset.theme = localStorage.getItem("actbench-theme") ?? ""; } catch { /* use the system's theme */ }
   document.getElementById("theme").addEventListener("click", () => {
@@ -41,9 +41,9 @@
   function draw(box, data, kind, log) {
     box.replaceChildren();
     const [steps] = data[kind];
-    if (!steps) return null; // none was logged
+    if (!steps) return null; // no loss of this kind was logged
     const means = data.lines.filter((line, place) => line.of === place).length;
-    const dots = kind === "validation" && data.few_validations; // a line through them would be no curve
+    const dots = kind === "validation" && data.few_validations; // too few points to draw a curve
     const series = data.lines.map(({ label, colour }, place) => ({
       label, stroke: colour, width: place < means ? 2.2 : 0.6, class: place < means ? null : "seed", spanGaps: true, value: (_, loss) => loss?.toFixed(4) ?? "–",
       points: { show: dots, fill: colour, size: place < means ? 9 : 3 }, ...(dots && { paths: () => null }),

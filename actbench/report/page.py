@@ -1,4 +1,4 @@
-"""The report of a set of runs: one self-contained HTML page, the same as Markdown, and its tables as files."""
+"""Writes the report of a set of runs: a self-contained HTML page, a Markdown version, and the tables as files."""
 
 import base64
 import hashlib
@@ -65,11 +65,11 @@ class StudyText:
     not_begun: int = 0  # the number of runs that have not started
     margin: float = MARGIN  # the smallest difference of losses that matters, in nats
     note: str = ""  # shown above the findings
-    means: tuple[PlannedMean, ...] = ()  # those that its claims are about
-    controls: Mapping[str, str] = field(default_factory=dict)  # by model
-    first_looks: Mapping[str, str] = field(default_factory=dict)  # by model
+    means: tuple[PlannedMean, ...] = ()  # the means over tasks that the claims are about
+    controls: Mapping[str, str] = field(default_factory=dict)  # model -> its control model
+    first_looks: Mapping[str, str] = field(default_factory=dict)  # model -> the model of its short runs
     added: tuple[str, ...] = ()  # the labels of the activations of --add
-    files: Mapping[str, str] = field(default_factory=dict)  # activations as they were given, by their recorded names
+    files: Mapping[str, str] = field(default_factory=dict)  # recorded name -> activation as the user gave it
     beside_evidence: bool = False
 
     def claim_of(self, comparison: Comparison) -> Claim | None:
@@ -91,9 +91,9 @@ class Report:
     beside_evidence: list[Table | Picture]
     claims: list[ClaimText]
     by_task: list[Table]
-    lengths: list[str]  # the steps behind the findings, and the limit that they set
+    lengths: list[str]  # notes on the training length, and on how it limits the findings
     findings: dict[str, list[str]]  # by model
-    findings_not_drawn: dict[str, list[str]]  # the page has these, and `learned` in the place of the others
+    findings_not_drawn: dict[str, list[str]]  # for the HTML page: the findings that no claim or figure shows
     learned: Picture | None
     overview: Picture | None
     scaling: Picture | None
@@ -106,7 +106,7 @@ class Report:
 
     @property
     def items(self) -> list[Table | Picture]:
-        """All its tables and figures."""
+        """All tables and figures of the report."""
         items: list[Table | Picture] = [picture for picture in (self.scaling, self.overview, self.learned) if picture]
         for section in self.sections:
             items += section.items
@@ -125,51 +125,53 @@ def write_report(
 ) -> Table:
     """Writes report.html, report.md, figures/, tables/, tables.json, methods.md and methods.tex into `folder`.
 
-    `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose tuning
-    runs are `tried`. `fitted` are fits of smooth functions. `shorter` runs of the baseline tell what a difference is
-    worth. The same runs and fits give the same bytes. Raises BadInput when none of the runs is finished. Returns the
-    table of verdicts, for a terminal.
+    Returns the table of verdicts, for the terminal. The same runs and fits always give the same bytes. Raises BadInput
+    if none of the runs is finished.
+
+    `chosen` are the grid-searched keys: fine-tuning settings (see analysis/grids.py) and recipe keys. `tried` holds the
+    tuning runs of the recipe keys. `fitted` are fits of smooth functions. `shorter` are the baseline's runs on a
+    smaller budget, which convert a difference into its equivalent in training tokens.
     """
     runs = sorted(runs, key=_order)
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
     tuning_runs = list(chain(*tried))
-    family = compare_runs(
+    comparison_set = compare_runs(
         runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls, tuning_runs
     )
-    add_first_looks(family, text.first_looks)
-    worth = worths(family, shorter or {})
-    contents = Contents(folder, family, chosen)
+    add_first_looks(comparison_set, text.first_looks)
+    worth = worths(comparison_set, shorter or {})
+    contents = Contents(folder, comparison_set, chosen)
     with_results = [run for run in runs if run.kind != ANALYSIS]
     learned = contents.learned()
-    note = " ".join(filter(None, [text.note, *namesake_notes(family, text.files)]))
+    note = " ".join(filter(None, [text.note, *namesake_notes(comparison_set, text.files)]))
     of_added = [
-        claim_text(claim, family, text.statements, text.not_begun, text.means, is_added=True)
-        for claim in claims_on_added(text.added, text.claims, family)
+        claim_text(claim, comparison_set, text.statements, text.not_begun, text.means, is_added=True)
+        for claim in claims_on_added(text.added, text.claims, comparison_set)
     ]
-    stated = [claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims]
-    # After --add, the report is about the added function, of which we have no tests.
-    evidence = evidence_table(family) if text.beside_evidence and not of_added else None
-    trends, paragraph = size_trends(family.all), methods(family, tried, chosen)
+    stated = [claim_text(claim, comparison_set, text.statements, text.not_begun, text.means) for claim in text.claims]
+    # After --add, the report is about the added function, for which we have no published results.
+    evidence = evidence_table(comparison_set) if text.beside_evidence and not of_added else None
+    trends, paragraph = size_trends(comparison_set.all), methods(comparison_set, tried, chosen)
     report = Report(
         title=text.title,
         note=note,
         beside_evidence=[contents.evidence(), evidence] if evidence and evidence.rows else [],
         claims=[*of_added, *stated],
-        by_task=suite_tables(family),
-        lengths=length_notes(family.all),
-        findings=findings(family),
-        findings_not_drawn=findings(family, _on_first_screen(contents, text) if learned else ()),
+        by_task=suite_tables(comparison_set),
+        lengths=length_notes(comparison_set.all),
+        findings=findings(comparison_set),
+        findings_not_drawn=findings(comparison_set, _on_first_screen(contents, text) if learned else ()),
         learned=learned,
         overview=contents.overview(),
         scaling=contents.scaling(trends),
         slopes=trend_sentences(trends),
-        unigram_notes=unigram_notes(family.cohorts),
+        unigram_notes=unigram_notes(comparison_set.cohorts),
         about=_paragraphs(text.about),
         description=describe_runs(finished),
         caveats=[
-            *_not_started(text.not_begun, family),
+            *_not_started(text.not_begun, comparison_set),
             *late_changes(text.statements),
             *caveats(with_results, baseline, chosen, tuning_runs),
         ],
@@ -184,7 +186,8 @@ def write_report(
         write_text(folder / "methods.tex", paragraph.to_latex())
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
-    written = [*figures, *_write_tables(tables, folder, [*model_notes(family.cohorts), Verbatim(note)]), *for_papers]
+    context = [*model_notes(comparison_set.cohorts), Verbatim(note)]
+    written = [*figures, *_write_tables(tables, folder, context), *for_papers]
     for file in _files_of_last_report(folder) - set(written):
         (folder / file).unlink(missing_ok=True)
     claims = [claim.data for claim in stated]
@@ -192,7 +195,7 @@ def write_report(
         "title": text.title,
         "about": text.about,
         "baseline": baseline if isinstance(baseline, str) else baseline.usual,
-        "baselines": {cohort.name: family.baseline_of(cohort) for cohort in family.cohorts},
+        "baselines": {cohort.name: comparison_set.baseline_of(cohort) for cohort in comparison_set.cohorts},
         "chosen": list(chosen),
         "claim": claims[0] if claims else None,
         "claims": claims,
@@ -205,13 +208,15 @@ def write_report(
         data["added"] = [claim.data for claim in of_added]
     write_json(folder / "tables.json", data)
     last_notes = [*filter(None, [note]), *edge_notes(tried, [key for key in chosen if "." in key]), *report.slopes]
-    return verdicts_table(family, report.claims, text.not_begun, worth, last_notes=last_notes, evidence=evidence)
+    return verdicts_table(
+        comparison_set, report.claims, text.not_begun, worth, last_notes=last_notes, evidence=evidence
+    )
 
 
 def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:
-    """The comparisons whose verdict the overview or a claim shows."""
+    """Returns the comparisons whose verdict is already shown by the overview figure or by a claim."""
     shown = []
-    for comparison in contents.family.all + contents.family.means:
+    for comparison in contents.comparison_set.all + contents.comparison_set.means:
         is_claimed = any(claim.is_about(comparison) for claim in text.claims)
         has_verdict = comparison.finding is not None and comparison.finding.has_verdict
         if has_verdict and (is_claimed or comparison in contents.headline):
@@ -225,19 +230,19 @@ def _paragraphs(text: str) -> list[str]:
     return [" ".join(paragraph.split()) for paragraph in paragraphs if paragraph.strip()]
 
 
-def _not_started(n_runs: int, family: ComparisonSet) -> list[str]:
-    """The caveat on runs that have not started, if there are any."""
+def _not_started(n_runs: int, comparison_set: ComparisonSet) -> list[str]:
+    """Returns the caveat on runs that have not started, if there are any."""
     if not n_runs:
         return []
     caveat = f"Not started: {plural(n_runs, 'run')} of the study."
-    has_verdicts = any(not cohort.from_checkpoint for cohort in family.cohorts)
+    has_verdicts = any(not cohort.from_checkpoint for cohort in comparison_set.cohorts)
     return [f"{caveat} {PROVISIONAL}" if has_verdicts else caveat]
 
 
 def _write_tables(tables: Sequence[Table], folder: Path, context: Sequence[str]) -> list[str]:
-    """Writes each table as CSV and, unless it only lists runs, as LaTeX. Returns the files' names.
+    """Writes each table as CSV and, unless it only lists runs, as LaTeX. Returns the file names.
 
-    In a paper, a table stands without the report around it. So its LaTeX also has the notes in `context`.
+    The LaTeX also gets the notes in `context`, because a table in a paper is read without the rest of the report.
     """
     contents = {}
     for table in tables:
@@ -251,7 +256,7 @@ def _write_tables(tables: Sequence[Table], folder: Path, context: Sequence[str])
 
 
 def _files_of_last_report(folder: Path) -> set[str]:
-    """The tables and figures that tables.json lists. Any other file in the folder is the user's."""
+    """Returns the tables and figures that the existing tables.json lists. Any other file belongs to the user."""
     try:
         listed = json.loads((folder / "tables.json").read_bytes())["files"]
         return {file for file in listed if re.fullmatch(r"(figures|tables)/[\w.-]+\.(svg|pdf|csv|tex)", file)}
@@ -260,7 +265,7 @@ def _files_of_last_report(folder: Path) -> set[str]:
 
 
 def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
-    """The whole page. It needs nothing else: no network, no file beside it."""
+    """Returns the HTML page, which needs no network and no other file."""
 
     def asset(name: str) -> Markup:
         return Markup(files("actbench.report").joinpath(name).read_text(encoding="utf-8").strip())
@@ -278,10 +283,10 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
         lstrip_blocks=True,
     )
     environment.filters.update(
-        # Short brackets, as those of intervals, are not broken over lines.
+        # Keeps short bracketed text, such as a confidence interval, on one line.
         no_break=lambda text: re.sub(r"[\[(][^\])]{,30}[\])]", lambda m: m[0].replace(" ", "\xa0"), text),
         svg=svg,
-        # Nothing in it can end a script element or start a comment.
+        # Escaping "<" keeps the data from closing the script element or opening a comment.
         json=lambda data: Markup(json.dumps(data, separators=(",", ":")).replace("<", r"\u003c")),
         plural=plural,
     )
@@ -313,7 +318,7 @@ def _markdown(report: Report) -> str:
     main += [_item(picture) for picture in (report.scaling, report.overview, report.learned) if picture]
     if report.unigram_notes:
         main.append(_bullets(report.unigram_notes))
-    appendix += ["## What these numbers are, and are not", *map(markdown, report.about)]
+    appendix += ["## Scope and limitations", *map(markdown, report.about)]
     appendix.append(_bullets([*report.description, *report.caveats]))
     size = len("\n\n".join(main).encode())
     for section in report.sections:

@@ -1,4 +1,4 @@
-"""Where a report's numbers come from: the runs, what they recorded of their data and machines, and their hashes."""
+"""The provenance tables of a report: the runs, their data and machines, and their hashes."""
 
 from collections.abc import Sequence
 from typing import Literal, get_args
@@ -15,23 +15,25 @@ from actbench.store import Run
 from actbench.store.index import flat
 
 MAX_CHARACTERS = 40  # longer recipe values are truncated
-MAX_DIFFERENCES = 8  # with more, only their number is shown
+MAX_DIFFERENCES = 8  # if more recipe keys differ, only their count is shown
 HASH_DIGITS = 12  # hex digits of a sha256 that are shown; the CSV has all
-Part = Literal["data", "hardware", "environment"]  # of run.json, each with a table
+Part = Literal["data", "hardware", "environment"]  # the sections of run.json that get a table
 PROVENANCE = ("runs", "hashes", *get_args(Part))  # the names of these tables
 HASHED_FILES = ("model.safetensors", "metrics.jsonl", "activations.json")
 
 
 def provenance_tables(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) -> list[Table]:
-    """The tables of the runs, of their hashes, and of their data and machines."""
+    """Returns the tables of the runs, of their hashes, and of their data and machines."""
     facts = [facts_table(part, runs) for part in get_args(Part)]
     return [runs_table(runs, baseline, chosen), hashes_table(runs), *facts]
 
 
 def runs_table(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = ()) -> Table:
-    """Every run, finished or not, its result, and how its recipe differs from the baseline run's of the same seeds."""
-    partners = _partners(runs, baseline, chosen)
-    rows = [_run_row(run, activation, partners.get(run.id)) for run, activation in zip(runs, labels(runs), strict=True)]
+    """Returns a row for every run, finished or not: its result, and how its recipe differs from the paired run's."""
+    paired_runs = _paired_runs(runs, baseline, chosen)
+    rows = [
+        _run_row(run, activation, paired_runs.get(run.id)) for run, activation in zip(runs, labels(runs), strict=True)
+    ]
     columns = [
         text("run"),
         text("kind"),
@@ -49,7 +51,7 @@ def runs_table(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = 
 
 
 def hashes_table(runs: Sequence[Run]) -> Table:
-    """Each run's hashes: of its identity, its data and its files."""
+    """Returns a table with the hashes of each run's identity, data and files."""
 
     def file_column(name: str) -> Column:
         return text(name, "files", lambda files: (files[name] or NOTHING)[:HASH_DIGITS])
@@ -64,12 +66,12 @@ def hashes_table(runs: Sequence[Run]) -> Table:
         text("data", show=lambda digest: digest[:HASH_DIGITS]),
         *map(file_column, HASHED_FILES),
     ]
-    note = f"sha256, the first {HASH_DIGITS} digits. actbench runs show RUN --verify compares the files with them."
+    note = f"The first {HASH_DIGITS} digits of each sha256. actbench runs show RUN --verify checks a run's files."
     return Table.of("hashes", "Hashes", columns, rows, [note], detail=True)
 
 
 def facts_table(name: Part, runs: Sequence[Run]) -> Table:
-    """The facts that run.json holds under `name`: a row for each value, with the runs that have it."""
+    """Returns the section `name` of run.json as a table: a row for each distinct value, with the runs that have it."""
     runs_with: dict[str, dict[str, list[str]]] = {}  # by fact and value
     for run in runs:
         for fact, value in flat(run.info[name]):
@@ -82,9 +84,9 @@ def facts_table(name: Part, runs: Sequence[Run]) -> Table:
     return Table.of(name, name.capitalize(), [text("fact"), text("value"), number_of_runs], rows, detail=True)
 
 
-def _partners(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) -> dict[str, Run | None]:
-    """Returns, by each run's ID, the baseline's run with the same seeds."""
-    partners: dict[str, Run | None] = {}
+def _paired_runs(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) -> dict[str, Run | None]:
+    """Maps each run's ID to its paired run, which is the baseline's run with the same seeds."""
+    paired_runs: dict[str, Run | None] = {}
     for cohort in cohorts(runs, chosen):
         partner = cohort.find_variant(baseline_in(cohort, baseline))
         if partner is None:
@@ -94,8 +96,8 @@ def _partners(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) ->
             for choice in variant.choices.values():
                 members += choice.not_chosen
             for run in members:
-                partners[run.id] = partner.runs.get(seed_key(run))
-    return partners
+                paired_runs[run.id] = partner.runs.get(seed_key(run))
+    return paired_runs
 
 
 def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object]:
@@ -121,7 +123,7 @@ def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object
 
 
 def _subject(run: Run) -> str:
-    """The run's analysis, task or text; empty for pre-training."""
+    """Returns the name of the run's analysis, task or evaluation corpus; empty for pre-training."""
     if run.kind == ANALYSIS:
         return run.info["analysis"]["name"]
     return run.task or run.info["data"].get("text", "")

@@ -1,4 +1,4 @@
-"""How a report names each quantity, and what it says of a control."""
+"""The names that a report uses for each quantity, and its sentences on control models."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -12,7 +12,7 @@ from actbench.report.numbers import LOSS, SCORE, NumberFormat, difference_cell, 
 
 
 class Wording(NamedTuple):
-    """A quantity in a sentence, in a table's title, and in the note that defines it."""
+    """How a quantity is named in a sentence and in a table's title, its number format, and its definition."""
 
     noun: str
     title: str
@@ -29,7 +29,7 @@ WORDINGS: dict[Quantity, Wording] = {
         "loss in bits per byte",
         "bits per byte; lower is better",
         NumberFormat("bpb", 4, -1),
-        "Bits per byte are a loss on the right answer alone. They do not say whether the model would choose it.",
+        "Bits per byte measure the loss on the correct answer only, not whether the model would choose that answer.",
     ),
     "rank_up": Wording("rank of the up matrices", "effective rank of the up matrices", RANK, OF_RANK),
     "rank_down": Wording("rank of the down matrices", "effective rank of the down matrices", RANK, OF_RANK),
@@ -37,25 +37,28 @@ WORDINGS: dict[Quantity, Wording] = {
         "similarity of layers",
         "similarity of layers",
         NumberFormat("", 4, 0),
-        "The cosine between a token's hidden states after two layers is averaged over tokens and all pairs of layers.",
+        "The cosine similarity of a token's hidden states at two layers is averaged over tokens and all pairs of "
+        "layers.",
     ),
     "units_needed": Wording(
-        "share of units needed",
-        "units needed, in percent",
+        "share of active neurons",
+        "active neurons, in percent",
         NumberFormat("points", 2, 0),
-        "With this share of each token's hidden units, perplexity rises by 1 %. Gated blocks have fewer units in all.",
+        "Keeping only this share of each token's neurons raises perplexity by 1% (CETT). Gated blocks have fewer "
+        "neurons in total.",
     ),
     "largest_input": Wording(
-        "largest input of a down projection",
-        "largest input of a down projection",
+        "max activation",
+        "max activation (the down projection's input)",
         NumberFormat("", 2, 0),
-        "The largest input is the largest magnitude in any layer. It grows with the amount of text that is read.",
+        "The max activation is the largest magnitude in the input of any down projection. It grows with the number of "
+        "tokens evaluated.",
     ),
 }
 
 
 def measured(quantity: Quantity, subject: str | None) -> str:
-    """Names a quantity on a task, a text or a mean, as in "score on sciq"."""
+    """Names a quantity on a task, a corpus or a mean over several, as in "score on sciq"."""
     noun = WORDINGS[quantity].noun
     if subject is None:
         return "validation loss" if quantity == "loss" else noun
@@ -63,10 +66,10 @@ def measured(quantity: Quantity, subject: str | None) -> str:
 
 
 def control_result(test: ControlTest) -> str:
-    """Says how the control differs from the baseline, which is why a measure counts or does not."""
+    """Describes how the control differs from the baseline. That decides whether the metric gets a verdict."""
     difference, scale = test.difference, WORDINGS[test.quantity].scale
     if difference.pairs < ENOUGH_PAIRS:
-        return f"the control {test.model} has {plural(difference.pairs, 'paired seed')}, and it takes {ENOUGH_PAIRS}"
+        return f"the control {test.model} has {plural(difference.pairs, 'paired seed')}, but needs {ENOUGH_PAIRS}"
     how = "significantly" if test.is_passed else "not significantly"
     relation = "worse than" if test.quantity in BETTER else "different from"
     amount = scale.with_unit(difference_cell(difference, scale.digits))
@@ -74,7 +77,7 @@ def control_result(test: ControlTest) -> str:
 
 
 def control_notes(comparisons: Sequence[Comparison]) -> list[str]:
-    """A sentence for each measure that gives no verdict because of its control."""
+    """Returns a note for each metric that has no verdict because it fails its control."""
     notes = []
     for comparison in comparisons:
         if comparison.control and comparison.fails_control:

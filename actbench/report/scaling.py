@@ -1,4 +1,4 @@
-"""A difference of losses against the size of the model: one sentence and one figure, for every command."""
+"""Reports how a loss difference changes with model size. All commands share this sentence, table and figure."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,15 +22,19 @@ CAPTION = (
     "and a filled dot is significant. Lines only join the sizes that were trained."
 )
 METHOD = (
-    "The slope is that of a straight line through the differences against log2 of the parameters. Each seed has its "
-    "own slope, and the t-interval is over those. It is not corrected for other slopes, and holds only for these sizes."
+    "For each seed, a straight line is fitted to the differences against log2 of the parameter count. The table shows "
+    "the mean slope and its t-interval over seeds. It is not corrected for multiple comparisons, and holds only for "
+    "these sizes."
 )
 SAME_LENGTH = 1.5  # tokens per parameter within this factor count as equal
-APART = 1.035  # the factor between neighbouring lines on the axis of sizes, so that their intervals do not overlap
+DODGE = 1.035  # neighbouring lines are shifted by this factor along the x axis, so that error bars do not overlap
 
 
 def trend_sentences(trends: Sequence[SizeTrend]) -> list[str]:
-    """A sentence for each trend over several sizes. It names the models where two trends are of the same pair."""
+    """Returns a sentence for each trend over several sizes.
+
+    If two trends compare the same pair of activations, their sentences also name the models.
+    """
     sentences = []
     for trend in trends:
         if len(trend.points) > 1:
@@ -42,7 +46,7 @@ def trend_sentences(trends: Sequence[SizeTrend]) -> list[str]:
 def _sentence(trend: SizeTrend) -> str:
     difference, slope = f"the loss of {trend.variant} minus that of {trend.against}", trend.slope
     if slope is None:
-        return f"There is no slope over sizes for {difference}: it takes fair comparisons at two sizes."
+        return f"There is no slope over sizes for {difference}: a slope needs fair comparisons at two sizes."
     sizes = [point.parameters for point in trend.fair_points]
     interval = slope.estimate.interval()
     show = fixed(digits_for(interval or [slope.estimate.mean], 4), "+")
@@ -51,7 +55,7 @@ def _sentence(trend: SizeTrend) -> str:
         details.insert(0, f"95% CI {show(interval[0])} to {show(interval[1])}")
     outcome = "which is significant" if slope.verdict in SIGNIFICANT else "which is not significant"
     if slope.verdict == "too few seeds":
-        outcome = f"and a verdict takes {ENOUGH_PAIRS} seeds"
+        outcome = f"but a verdict needs {ENOUGH_PAIRS} seeds"
     return (
         f"From {millions(sizes[0])} to {millions(sizes[-1])} parameters, {difference} changes by "
         f"{show(slope.estimate.mean)} {trend.unit} per doubling ({'; '.join(details)}), {outcome}.{_confounds(trend)}"
@@ -60,9 +64,11 @@ def _sentence(trend: SizeTrend) -> str:
 
 def _confounds(trend: SizeTrend) -> str:
     recipes = [point.comparison.variant.first.info["recipe"] for point in trend.fair_points]
-    differing = [
-        name for key, name in BESIDE_THE_SIZE.items() if len({str(value_at(each, key)) for each in recipes}) > 1
-    ]
+    differing = []
+    for key, name in BESIDE_THE_SIZE.items():
+        values = {str(value_at(recipe, key)) for recipe in recipes}
+        if len(values) > 1:
+            differing.append(name)
     lengths = [tokens_per_parameter(point.comparison.variant.first) or 0 for point in trend.fair_points]
     if max(lengths) > SAME_LENGTH * min(lengths):
         differing.append(f"tokens per parameter ({lengths[0]:.2g} to {lengths[-1]:.2g})")
@@ -96,7 +102,7 @@ def scaling_table(trends: Sequence[SizeTrend]) -> Table:
         estimate("slope (95% CI)", "slope", "mean", 4, "+"),
         text("unit"),
     ]
-    title = "Change of the difference in validation loss per doubling of the parameters"
+    title = "Change of the difference in validation loss per doubling of the parameter count"
     return Table.of("scaling", title, columns, rows, [METHOD], detail=True)
 
 
@@ -112,7 +118,7 @@ def plot_scaling(trends: Sequence[SizeTrend], path: Path) -> None:
     for axes, panel in zip(all_axes, panels, strict=True):
         axes.axhline(0.0, color=MUTED, linewidth=0.9)
         for position, trend in enumerate(panel):
-            _draw_trend(axes, trend, colour_of[label_of[id(trend)]], APART ** (position - (len(panel) - 1) / 2))
+            _draw_trend(axes, trend, colour_of[label_of[id(trend)]], DODGE ** (position - (len(panel) - 1) / 2))
         sizes = sorted({point.parameters for trend in panel for point in trend.points})
         baseline = spelled(panel[0].against) if has_one_baseline else "the baseline"
         axes.set(xscale="log", xlabel="parameters", ylabel=f"Δ loss to {baseline} ({panel[0].unit})")

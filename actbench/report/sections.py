@@ -1,4 +1,4 @@
-"""The sections of a report: its tables, and its figures as files that the page and the Markdown share."""
+"""Builds the sections of a report: its tables, and the figure files that the HTML and the Markdown share."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -41,7 +41,7 @@ from actbench.report.scaling import plot_scaling, scaling_table
 from actbench.report.spelling import slug
 from actbench.report.tables.costs import cost_table, speedups_of_report
 from actbench.report.tables.differences import further_differences, stated_differences, tables_by_kind
-from actbench.report.tables.grids import recipe_grid_table
+from actbench.report.tables.grids import recipe_grid_table, recipes_with_tuned_rate
 from actbench.report.tables.league import league_table
 from actbench.report.tables.main import main_table
 from actbench.report.tables.setup import setup_tables
@@ -50,19 +50,22 @@ from actbench.report.tables.worth import worth_table
 from actbench.store import Run
 
 MAX_LEARNED = 4  # panels on the first screen
-LEARNED_CAPTION = "One line per layer, after training; dotted: before. Runs of the lowest seed."
+LEARNED_CAPTION = (
+    "Solid: each layer's function after training; dotted: before training. From the run with the lowest seed."
+)
 DIFFERENCES_CAPTION = (
-    "Bars are 95 % intervals, widened to agree with Holm's test; a claim stated in advance is tested alone. A filled "
-    f"dot is a significant difference: {ENOUGH_PAIRS} seeds or more, and a bar that excludes zero. A hollow dot may be "
-    "chance."
+    "Bars are 95% confidence intervals, widened to match Holm's correction; pre-registered claims are not corrected. A "
+    f"filled dot is statistically significant: it has at least {ENOUGH_PAIRS} seeds, and its interval excludes zero. A "
+    "hollow dot may be due to chance."
 )
 
 
 @dataclass(frozen=True)
 class Picture:
-    """A figure of the report: a file under figures/, or in its place the reason why it could not be drawn.
+    """A figure of the report: a file under figures/ or, in `problem`, the reason why it could not be drawn.
 
-    `chart` is the data of an interactive chart that replaces it on the page. The page collapses a `detail`.
+    `chart` is the data of an interactive chart that replaces the figure on the HTML page. If `detail` is true, the page
+    shows the figure collapsed.
     """
 
     file: str
@@ -74,7 +77,7 @@ class Picture:
 
 
 class Section(NamedTuple):
-    """Tables and figures under a heading; `name` is the target of the page's links."""
+    """Tables and figures under a heading. `name` is the section's anchor and its label in the page's navigation."""
 
     name: str
     heading: str
@@ -82,36 +85,42 @@ class Section(NamedTuple):
 
 
 class Contents:
-    """Makes the tables of a report, and draws its figures into `folder`. `chosen` are the keys of grid searches."""
+    """Builds the tables of a report, and draws its figures into `folder`. `chosen` are the grid-searched keys."""
 
-    def __init__(self, folder: Path, family: ComparisonSet, chosen: Sequence[str]):
-        self.folder, self.family, self.chosen = folder, family, chosen
-        variants = [variant for cohort in family.cohorts for variant in cohort.variants]
+    def __init__(self, folder: Path, comparison_set: ComparisonSet, chosen: Sequence[str]):
+        self.folder, self.comparison_set, self.chosen = folder, comparison_set, chosen
+        variants = [variant for cohort in comparison_set.cohorts for variant in cohort.variants]
         self.colour_of = variant_colours((variant.label, variant) for variant in variants)
-        kinds = (family.pretraining, family.finetuning, family.evaluation, family.transfer, family.zero_shot)
+        kinds = (
+            comparison_set.pretraining,
+            comparison_set.finetuning,
+            comparison_set.evaluation,
+            comparison_set.transfer,
+            comparison_set.zero_shot,
+        )
         self.headline = next(filter(_has_differences, kinds), ())
 
     def overview(self) -> Picture | None:
-        """Every difference to the baseline in the first kind of result that has any."""
-        title = f"Difference from {self.family.baseline}"
+        """Draws every difference from the baseline, for the first kind of result that has any."""
+        title = f"Difference from {self.comparison_set.baseline}"
         return self._differences("overview", title, self.headline) if self.headline else None
 
     def scaling(self, trends: Sequence[SizeTrend]) -> Picture | None:
-        """The differences against the size of the model, if one set-up was trained at several sizes."""
+        """Draws the differences against model size, if a set-up was trained at several sizes."""
         if not trends:
             return None
         return self._draw("scaling", "Difference by model size", SCALING_CAPTION, partial(plot_scaling, trends))
 
     def evidence(self) -> Picture:
-        """The study's differences among all of our own tests."""
-        plot = partial(plot_evidence, our_evidence(), self.family.pretraining)
+        """Draws the study's differences together with our published results."""
+        plot = partial(plot_evidence, our_evidence(), self.comparison_set.pretraining)
         return self._draw("evidence", "Your runs among ours", EVIDENCE_CAPTION, plot)
 
     def learned(self) -> Picture | None:
-        """What the first few learnable functions became in pre-training. The user's own come first, and then RAF."""
+        """Draws the first few learnable activations after pre-training: the user's own first, then RAF, then others."""
         runs: list[tuple[str, Run]] = []
-        n_models = len({comparison.cohort for comparison in self.family.pretraining})
-        for comparison in self.family.pretraining:
+        n_models = len({comparison.cohort for comparison in self.comparison_set.pretraining})
+        for comparison in self.comparison_set.pretraining:
             run = comparison.variant.first
             if coefficients_learn(run) and not has_custom_block(run.recipe.model) and not comparison.is_first_look:
                 runs.append((comparison.variant.label + (f" in {comparison.cohort.name}" if n_models > 1 else ""), run))
@@ -129,23 +138,25 @@ class Contents:
         worth: Mapping[Comparison, Worth],
         trends: Sequence[SizeTrend],
     ) -> list[Section]:
-        """The sections that have something to show. `grids` are the tuning runs of each grid over recipe keys."""
-        family = self.family
-        models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain"]
+        """Returns the non-empty sections. `grids` holds the tuning runs of each grid search over recipe keys."""
+        comparison_set = self.comparison_set
+        models = [cohort for cohort in comparison_set.cohorts if cohort.measure == "pretrain"]
         recipe_keys = [key for key in self.chosen if "." in key]  # fine-tuning settings have no dot
-        (_, loss_tables), *other_kinds = tables_by_kind(family)
+        (_, loss_tables), *other_kinds = tables_by_kind(comparison_set)
         loss_tables += [
-            stated_differences(family),
+            stated_differences(comparison_set),
             scaling_table(trends),
             recipe_grid_table(grids, recipe_keys, models),
         ]
         tasks_and_texts: list[Table | Picture] = []
         for comparisons, tables in other_kinds:
             tasks_and_texts += self._results(comparisons, tables)
-        # A checkpoint's activations learn only in fine-tuning.
-        checkpoints = [cohort for cohort in family.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint]
+        # An imported checkpoint's activations are trained only in fine-tuning.
+        checkpoints = [
+            cohort for cohort in comparison_set.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint
+        ]
         losses: list[Picture] = []
-        tuned = {grid[0].recipe.name for grid in grids if len({run.recipe.optimizer.lr for run in grid}) > 1}
+        tuned = recipes_with_tuned_rate(grids)
         if varied_rate(grids, recipe_keys):
             plot = partial(plot_tuning, grids, recipe_keys, self.colour_of)
             losses.append(self._draw("tuning", "Loss by learning rate", TUNING_CAPTION, plot))
@@ -156,16 +167,22 @@ class Contents:
         for cohort in models + checkpoints:
             activations += self._activations(cohort)
         sections = [
-            Section("league", "League", [league_table(family, recipe_keys)]),
-            Section("worth", "Worth in tokens", [worth_table(worth, str(family.baseline))]),
-            Section("loss", "Losses", [main_table(family, tuned), *losses, *map(_collapsed, loss_tables)]),
-            Section("tasks", "Tasks and texts", tasks_and_texts),
-            Section("measures", "Further measures", [further_differences(family)]),
+            Section("ranking", "Ranking", [league_table(comparison_set, recipe_keys)]),
+            Section("tokens", "Equivalent in training tokens", [worth_table(worth, str(comparison_set.baseline))]),
+            Section("loss", "Losses", [main_table(comparison_set, tuned), *losses, *map(_collapsed, loss_tables)]),
+            Section("tasks", "Downstream evaluation", tasks_and_texts),
+            Section("metrics", "Other metrics", [further_differences(comparison_set)]),
             Section("activations", "Learned activations", activations),
-            Section("cost", "Speed and memory", [cost_table(family), speedups_of_report(models, family.baseline)]),
+            Section(
+                "cost",
+                "Speed and memory",
+                [cost_table(comparison_set), speedups_of_report(models, comparison_set.baseline)],
+            ),
             Section("analyses", "Analyses", [*self._analyses(runs), *self._approximation(fitted)]),
-            Section("setup", "Set-up", setup_tables(family)),
-            Section("runs", "Runs, data and environment", provenance_tables(runs, family.baseline, self.chosen)),
+            Section("setup", "Set-up", setup_tables(comparison_set)),
+            Section(
+                "runs", "Runs, data and environment", provenance_tables(runs, comparison_set.baseline, self.chosen)
+            ),
         ]
         return [section for section in map(_without_empty_tables, sections) if section.items]
 
@@ -180,7 +197,7 @@ class Contents:
         return Picture(file, title, caption, problem, detail=detail)
 
     def _differences(self, name: str, title: str, comparisons: Sequence[Comparison], detail: bool = False) -> Picture:
-        untested = self.family.checkpoint_estimates
+        untested = self.comparison_set.checkpoint_estimates
         captions = set()
         for comparison in comparisons:
             if comparison.difference:
@@ -202,22 +219,22 @@ class Contents:
         return replace(picture, caption=f"{kinds} {BAND} The initial drop is not shown.", chart=chart)
 
     def _differences_over_training(self, cohort: Cohort) -> Iterator[Picture]:
-        """The figure that tells a model's loss curves apart, if it has a pair of runs."""
-        of_model = [comparison for comparison in self.family.pretraining if comparison.cohort is cohort]
+        """Yields the figure of a model's paired loss differences over training, if the model has a pair of runs."""
+        of_model = [comparison for comparison in self.comparison_set.pretraining if comparison.cohort is cohort]
         paired = [comparison for comparison in of_model if comparison.difference and comparison.difference.pairs]
         if not paired:
             return
-        title = f"{cohort.name}: difference to {self.family.baseline_of(cohort)} over training"
+        title = f"{cohort.name}: difference to {self.comparison_set.baseline_of(cohort)} over training"
         caption = (
             "Lines: training loss on the same batches, smoothed; dots: validation loss. Both are means over the pairs, "
-            "and a band goes from the lowest pair to the highest. Below zero is better."
+            "and bands span the lowest to the highest pair. Below zero is better."
         )
         plot = partial(plot_differences_over_training, paired, self.colour_of)
         yield self._draw(f"{slug(cohort.name)}-loss-difference", title, caption, plot)
 
     def _results(self, comparisons: Sequence[Comparison], tables: Sequence[Table]) -> Iterator[Table | Picture]:
-        """The tables of one kind of result, with the figure of its differences and its performance profiles."""
-        baseline = str(self.family.baseline)
+        """Yields the tables of one kind of result, the figure of its differences, and its performance profiles."""
+        baseline = str(self.comparison_set.baseline)
         results, *details = tables
         yield results
         if comparisons is not self.headline and _has_differences(comparisons):
@@ -228,19 +245,19 @@ class Contents:
         if not name.endswith("over-tasks"):
             return
         caption = (
-            f"For every τ, the share of tasks and seeds at which a score is more than τ points above that of "
-            f"{baseline}. Of curves that do not cross, the upper is better. Bands (95 %, over pre-training seeds) are "
-            f"drawn from {ENOUGH_PAIRS} seeds on."
+            "For each threshold τ, the fraction of tasks and seeds whose score is more than τ points above that of "
+            f"{baseline}. If two curves do not cross, the upper one is better. Bands are 95% confidence intervals over "
+            f"pre-training seeds, and need at least {ENOUGH_PAIRS} seeds."
         )
         variants = [variant for variant in over_tasks(comparisons) if variant.baseline is not None]
         for model, of_model in grouped(variants, lambda variant: variant.model).items():
             title = f"{model}: performance profiles{', zero-shot' if 'zero' in name else ''}"
             plot = partial(plot_profiles, of_model, baseline, self.colour_of)
-            partners = [f"{each.label} is compared with {each.against}." for each in of_model if each.against]
-            yield self._draw(f"{slug(model)}-{name}", title, " ".join([caption, *partners]), plot, detail=True)
+            other_baselines = [f"{each.label} is compared with {each.against}." for each in of_model if each.against]
+            yield self._draw(f"{slug(model)}-{name}", title, " ".join([caption, *other_baselines]), plot, detail=True)
 
     def _activations(self, cohort: Cohort) -> Iterator[Picture]:
-        """The learned activations of a model, by its runs of the lowest seed: a figure for each, by layer."""
+        """Yields a figure for each learnable activation of a model, by layer, from the run with the lowest seed."""
         runs = {variant.label: variant.first for variant in cohort.variants if coefficients_learn(variant.first)}
         model = " ".join(cohort.title)
         for label, run in runs.items():
@@ -253,7 +270,7 @@ class Contents:
             yield self._draw(name, f"{model}: {label} by layer", caption, plot, detail=len(runs) > MAX_LEARNED)
 
     def _analyses(self, runs: Sequence[Run]) -> Iterator[Table | Picture]:
-        """A table of means over layers for each analysis and text, and figures of each model."""
+        """Yields a table of means over layers for each analysis and corpus, followed by figures for each model."""
         finished = [run for run in runs if run.kind == ANALYSIS and run.status == "finished"]
         groups = grouped(finished, lambda run: (run.info["analysis"]["name"], run.info["data"].get("text") or ""))
         ordered = sorted(groups, key=lambda key: (list(ANALYSES).index(key[0]), key[1]))
@@ -275,7 +292,7 @@ class Contents:
                     yield self._draw(f"{name}{suffix}-{slug(model.name)}", about, caption, plot, detail=True)
 
     def _approximation(self, fitted: StoredFits | None) -> Iterator[Table | Picture]:
-        """The slopes and errors of fits of smooth functions, if there are any."""
+        """Yields the slopes and errors of the fits of smooth functions, if there are any."""
         if fitted is None or not fitted.fits:
             return
         slopes, errors = approximation_tables(fitted.fits)

@@ -1,4 +1,4 @@
-"""A finding for readers and for scripts: its one sentence, its cell in a table, and its keys in JSON."""
+"""Renders a finding as a sentence, as a table cell and as JSON keys."""
 
 import math
 from typing import TypedDict
@@ -20,12 +20,15 @@ class VerdictFacts(TypedDict):
 
 
 def verdict_facts(finding: Finding) -> VerdictFacts:
-    """JSON data."""
+    """Returns the finding's verdict as JSON data."""
     return VerdictFacts(verdict=finding.verdict, below_margin=finding.is_below_margin, reason=finding.reason)
 
 
 def sentence(finding: Finding) -> str:
-    """As in "raf is better than gelu: Δ = −0.0120 nats (95% CI −0.0160 to −0.0080; 6 paired seeds)."."""
+    """Describes a finding in one sentence.
+
+    For example: "raf is better than gelu: Δ = −0.0120 nats (95% CI −0.0160 to −0.0080; 6 paired seeds)."
+    """
     variant, against = finding.question.variant, finding.question.against
     if not finding.has_verdict:
         return f"{variant} against {against} has no verdict: {finding.reason}."
@@ -53,7 +56,7 @@ def _amount(finding: Finding) -> str:
 
 
 def _largest_gain(finding: Finding) -> str:
-    """What an interval that includes zero still says about a loss."""
+    """Returns the upper bound on the perplexity gain that a non-significant loss difference still gives."""
     if finding.metric.unit != "nats" or finding.difference.interval is None:
         return ""
     low, _ = finding.difference.interval

@@ -1,6 +1,7 @@
-"""How long runs were trained, and the limit that this sets to their verdict.
+"""Notes on how long the runs were trained, and on how that limits their verdicts.
 
-No length is known to be enough: in a narrow BERT, a sure lead at 30 tokens a parameter is inconclusive at 120.
+No training length is known to be enough. In a narrow BERT, a gain that is significant at 30 tokens per parameter is no
+longer significant at 120.
 """
 
 from collections.abc import Iterable
@@ -10,10 +11,20 @@ from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Comparison
 from actbench.analysis.statistics import Difference
 from actbench.analysis.verdicts import LIMIT
-from actbench.report.numbers import LOSS, join, millions, plural, significant, value_range, with_interval
+from actbench.report.numbers import (
+    LOSS,
+    digits_for,
+    fixed,
+    join,
+    millions,
+    plural,
+    significant,
+    value_range,
+    with_interval,
+)
 from actbench.store import Run
 
-SHORT = 10  # tokens a parameter
+SHORT = 10  # tokens per parameter
 
 
 class Training(NamedTuple):
@@ -24,14 +35,14 @@ class Training(NamedTuple):
 
 
 def training_of(run: Run) -> Training | None:
-    """How the run's model was pre-trained; None for a published model, trained elsewhere."""
+    """Returns the size and the pre-training steps of the run's model; None if it was trained elsewhere."""
     if tokens_per_parameter(run) is None:
         return None
     return Training(run.pretraining.info["model"]["parameters"], run.pretraining.summary["steps"])
 
 
 def tokens_per_parameter(run: Run) -> float | None:
-    """How long the run's model was pre-trained for its size; None for a published model, trained elsewhere."""
+    """Returns the pre-training tokens per parameter of the run's model; None if it was trained elsewhere."""
     pretraining = run.pretraining
     if pretraining.kind != "pretrain" or not pretraining.summary.get("tokens"):
         return None
@@ -39,7 +50,7 @@ def tokens_per_parameter(run: Run) -> float | None:
 
 
 def is_short(run: Run) -> bool:
-    """Whether a new model saw fewer than SHORT tokens a parameter. No verdict depends on that."""
+    """Whether a model trained from scratch saw fewer than SHORT tokens per parameter. No verdict depends on this."""
     length = tokens_per_parameter(run)
     if length is None or run.pretraining.info["recipe"].get("start"):
         return False
@@ -47,41 +58,45 @@ def is_short(run: Run) -> bool:
 
 
 def model_notes(cohorts: Iterable[Cohort]) -> list[str]:
-    """A note with the size and the steps of each model that was pre-trained here; none if there is no such model."""
+    """Returns one note with the size and the steps of every model that was pre-trained here, or no note if none was."""
     described = []
     for model, of_model in grouped(cohorts, lambda cohort: cohort.model).items():
         trainings = [training_of(variant.first) for cohort in of_model for variant in cohort.variants]
         if known := list(filter(None, trainings)):
             size = value_range([training.parameters for training in known], millions)
-            described.append(f"{model} has {size} parameters, and {plural(known[0].steps, 'step')} of pre-training")
+            described.append(f"{model} has {size} parameters and was pre-trained for {plural(known[0].steps, 'step')}")
     return [f"{'; '.join(described)}."] if described else []
 
 
 def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) -> list[str]:
-    """A note that names the steps behind the differences, and one on each course; none if nothing was pre-trained here.
+    """Returns a note on the training steps behind the differences, then a `retention_note` for each that has one.
 
-    The first one ends with LIMIT, unless each difference was measured at two lengths.
+    With `with_limit`, the first note ends with LIMIT, unless every difference was measured at two training lengths. The
+    list is empty if no model was pre-trained here.
     """
     steps: dict[str, list[int]] = {}  # by model
-    courses = []
+    retention_notes = []
     has_one_length = False
     for comparison in comparisons:
         training = training_of(comparison.variant.first)
         if comparison.difference and training:
             steps.setdefault(comparison.cohort.model, []).append(training.steps)
             if comparison.course:
-                courses.append(course_note(comparison))
+                retention_notes.append(retention_note(comparison))
             elif not comparison.is_first_look:
                 has_one_length = True
     if not steps:
         return []
     models = [f"{value_range(of_model)} steps of {model}" for model, of_model in steps.items()]
-    limit = f" {LIMIT}" if with_limit and (has_one_length or not courses) else ""
-    return [f"Measured after {join(models)}.{limit}", *courses]
+    limit = f" {LIMIT}" if with_limit and (has_one_length or not retention_notes) else ""
+    return [f"Measured after {join(models)}.{limit}", *retention_notes]
 
 
-def course_note(comparison: Comparison) -> str:
-    """Says what has become of the difference at the first look."""
+def retention_note(comparison: Comparison) -> str:
+    """Says how much of the gain in the short runs remains in the long runs.
+
+    If the short runs show no significant gain, the note just gives both differences.
+    """
     course, partner = comparison.course, comparison.partner
     assert course is not None and partner is not None
     subject = f"In {comparison.cohort.name}, {comparison.variant.label}"
@@ -89,13 +104,16 @@ def course_note(comparison: Comparison) -> str:
     if course.share is None or course.interval is None:
         differences = f"{_nats(course.early)} after {early}, and {_nats(course.late)} after {late}"
         return f"{subject} minus {partner.label} is {differences}."
-    lead = f"{subject} leads {partner.label} by {significant(-(course.early.mean or 0), 3)} nats after {early}."
-    percent = with_interval(100 * course.share, [100 * end for end in course.interval], 0).replace(" [", " % [")
+    early_gain = significant(-(course.early.mean or 0), 3)
+    opening = f"{subject} has a gain of {early_gain} nats over {partner.label} after {early}. After {late},"
+    ends = [100 * end for end in course.interval]
+    show = fixed(digits_for(ends, 0))
+    percent, interval = f"{show(100 * course.share)}%", f"95% CI {show(ends[0])}% to {show(ends[1])}%"
     if course.interval[1] <= 0:
-        return f"{lead} After {late}, none of that lead is left: {percent}."
+        return f"{opening} none of that gain remains ({percent}; {interval})."
     if not 0 <= course.share <= 1:
-        return f"{lead} After {late}, that lead is at {percent} of its size."
-    return f"{lead} After {late}, {percent} of that lead is left."
+        return f"{opening} the gain is {percent} of its early size ({interval})."
+    return f"{opening} {percent} of that gain remains ({interval})."
 
 
 def _nats(difference: Difference) -> str:

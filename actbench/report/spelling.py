@@ -1,4 +1,4 @@
-"""The papers' spellings of activations and tasks, and names that are safe for files. Data keep the registered names."""
+"""The papers' spellings of activations and tasks, and safe file names. CSV and JSON keep the registered names."""
 
 import json
 import re
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from actbench.store import identity_hash
 
-# `make docs` copies each built-in class's `spelling` here. Asking the classes would import torch for every figure.
+# `make docs` copies each built-in class's `spelling` here. Reading the classes would import torch for figures.
 SPELLINGS_FILE = Path(__file__).with_name("spellings.json")
 SPELLINGS: dict[str, str] = json.loads(SPELLINGS_FILE.read_text(encoding="utf-8"))
 TASK_SPELLINGS = {
@@ -37,12 +37,12 @@ TASK_SPELLINGS = {
     "rank_down": "rank",
 }
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
-# A word that stands alone: no part of a run's name, of a path, or of an option such as init=relu.
+# Matches a word only if it is not part of a run's name, of a path, or of an option such as init=relu.
 WORD = re.compile(r"(?<![\w=.:/\\-])\w+(?![\w=/\\-]|[.:]\w)")
 
 
 class Verbatim(str):
-    """A user's own words, which are not respelled."""
+    """Text that a user wrote, which `spelled` leaves unchanged."""
 
 
 def spelled(text: str) -> str:
@@ -53,7 +53,7 @@ def spelled(text: str) -> str:
 
 
 def task_title(task: str) -> str:
-    """Returns a task as a paper's table heads its column."""
+    """Returns a task's name as papers spell it, as in "CoLA"."""
     return TASK_SPELLINGS.get(task, task)
 
 

@@ -73,13 +73,13 @@ def report(runs, tmp_path_factory):
 
 
 def test_each_kind_of_task_and_number_of_examples_has_its_own_mean(runs):
-    family = compare_runs(runs, "gelu")
-    tables = {table.name: table for table in suite_tables(family)}
+    comparison_set = compare_runs(runs, "gelu")
+    tables = {table.name: table for table in suite_tables(comparison_set)}
     assert list(tables) == ["tasks-glue-100", "tasks-glue", "tasks-squad"]
     assert [table.rows[0].values["over_tasks"]["mean"] for table in tables.values()] == pytest.approx([57.5, 70, 10])
     assert [table.rows[2].cells[-1] for table in tables.values()] == ["better", "worse", "inconclusive"]
     assert tables["tasks-squad"].rows[2].values["difference"]["holm_p"] > 0.05, "one task is corrected with the others"
-    assert {len(row.values["tasks"]) for row in tasks_table(family).rows} == {8, 2}
+    assert {len(row.values["tasks"]) for row in tasks_table(comparison_set).rows} == {8, 2}
     silu = tables["tasks-glue-100"].rows[2]
     assert silu.values["difference"]["holm_p"] == pytest.approx(2 * stats.ttest_1samp(GAINS, 0).pvalue)
     assert len(silu.runs) == 6 * 8
@@ -125,7 +125,7 @@ def test_pdflatex_sets_it_within_the_page(report, tmp_path):
 
 
 def test_a_claim_on_a_mean_has_a_size_a_margin_and_a_rival(runs):
-    family = compare_runs(runs, "gelu", stated=[PlannedComparison(activation="silu", against="relu")])
+    comparison_set = compare_runs(runs, "gelu", stated=[PlannedComparison(activation="silu", against="relu")])
     for keys, verdict in (
         ({"train_size": 100}, "supported"),
         ({"train_size": "all"}, "refuted"),
@@ -133,8 +133,8 @@ def test_a_claim_on_a_mean_has_a_size_a_margin_and_a_rival(runs):
         ({"train_size": 100, "margin": 5}, "refuted"),
         ({"train_size": 300}, "cannot be judged"),
     ):
-        assert claim_text(Claim(**ON_GLUE, **keys), family).verdict == verdict
-    (finding,) = claim_text(Claim(**ON_GLUE, train_size=100, against="relu"), family).data["findings"]
+        assert claim_text(Claim(**ON_GLUE, **keys), comparison_set).verdict == verdict
+    (finding,) = claim_text(Claim(**ON_GLUE, train_size=100, against="relu"), comparison_set).data["findings"]
     assert finding["mean"] == pytest.approx(1.9)
 
 
@@ -154,7 +154,7 @@ def test_a_claim_on_a_mean_that_the_study_lacks_is_refused(study_file, tiny_reci
         ({"task": "zero-shot"}, "no run is fine-tuned or scored on the claim's task"),
         ({"train_size": 300}, "the study has 100 and all"),
         ({"train_size": "few"}, "a number, or all"),
-        ({"train_size": "all"}, "takes two tasks or more"),
+        ({"train_size": "all"}, "needs two tasks or more"),
         ({"train_size": 100, "task": None}, "leave it out"),
     ):
         assert message in refusal(load_study, study(claim))
@@ -181,10 +181,10 @@ def test_shared_draws_are_named_beside_the_table_the_claim_and_the_caveats(tmp_p
     runs = []
     for parent in fake_runs.pairs(tmp_path, seeds=2, layers=1, steps=5):
         runs += tuned(parent, {"cola": 10, "rte": 50})
-    family = compare_runs(runs, "gelu")
-    claim = claim_text(Claim(text="RAF is better.", activation="raf", task="glue"), family)
-    for notes in (suite_tables(family)[0].notes, claim.cautions, caveats(runs, "gelu")):
-        assert "The pairs share 1 draw of 100 examples" in " ".join(notes)
+    comparison_set = compare_runs(runs, "gelu")
+    claim = claim_text(Claim(text="RAF is better.", activation="raf", task="glue"), comparison_set)
+    for notes in (suite_tables(comparison_set)[0].notes, claim.cautions, caveats(runs, "gelu")):
+        assert "The pairs share 1 random subset of 100 training examples" in " ".join(notes)
 
 
 def test_the_note_on_correction_names_the_row_that_is_tested_alone(tmp_path):
@@ -194,7 +194,7 @@ def test_the_note_on_correction_names_the_row_that_is_tested_alone(tmp_path):
             runs += tuned(model(tmp_path, activation, seed), {"cola": 10, "rte": 50}, i * gain)
     (claimed,) = suite_tables(compare_runs(runs, "gelu", claim_of=Claim(**ON_GLUE).is_about))
     (other,) = suite_tables(compare_runs(runs, "gelu"))
-    assert claimed.notes[1].endswith("of 2 comparisons. A claim stated in advance is tested alone: silu.")
+    assert claimed.notes[1].endswith("of 2 comparisons. Pre-registered claims are not corrected: silu.")
     assert other.notes[1].endswith("of 3 comparisons.")
 
 
@@ -226,15 +226,15 @@ def test_a_failed_run_takes_its_pair_out_of_the_difference(runs):
     (table,) = suite_tables(compare_runs(runs, "gelu"))
     silu, notes = table.rows[2].values, " ".join(table.notes)
     assert silu["difference"]["mean"] == pytest.approx(GAINS[1:].mean()) and silu["verdict"] == "runs failed"
-    assert "Δ of silu leaves out 1 of 6 pairs" in notes and "may not equal Δ" in notes and "Δ of relu" not in notes
+    assert "Δ of silu excludes 1 of 6 pairs" in notes and "may not equal Δ" in notes and "Δ of relu" not in notes
 
 
 def test_a_control_stays_a_row_if_a_task_fails_for_all_other_models(runs):
     runs = with_failures(runs, lambda run: (run.recipe.name, run.task) == ("bert-nano", "rte"))
-    family = compare_runs(runs, "gelu")
-    (table,) = suite_tables(family)
+    comparison_set = compare_runs(runs, "gelu")
+    (table,) = suite_tables(comparison_set)
     assert (table.name, table.rows[3].cells[0], table.rows[3].cells[-1]) == ("tasks-glue-100", "bert-brief", "worse")
-    assert "Only gelu" not in str(findings(family))
+    assert "Only gelu" not in str(findings(comparison_set))
 
 
 def published_finetunings(folder, study, seeds):

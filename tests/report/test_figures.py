@@ -148,7 +148,7 @@ def test_a_small_map_shows_its_numbers_and_each_notes_activations_of_whole_rows(
     (distances,) = json.loads(capsys.readouterr().out)["maps"]
     texts = words(tmp_path / "f.svg")
     assert (f"{distances['values'][0][1]:.2f}" in texts) is (layers == 2) and f"Layer {layers}" in texts
-    assert "PolyNorm: a value depends on its" in " ".join(texts)
+    assert "PolyNorm: each output depends on the" in " ".join(texts)
 
 
 @pytest.mark.slow

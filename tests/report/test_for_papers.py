@@ -41,7 +41,7 @@ def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
     page = (report / "report.html").read_text(encoding="utf-8")
     unfolded = re.sub(r"<details.*?</details>", "", page, flags=re.DOTALL)
     assert re.search(r'"claim supported".*\n.*\n.*>Supported<.*\n.*after 40 steps', unfolded)
-    limit = "Measured after 40 steps of an-encoder-of-my-lecture-notes. A lead may be a head start"
+    limit = "Measured after 40 steps of an-encoder-of-my-lecture-notes. An early gain may fade"
     assert limit in unfolded
     summary = (report / "report.md").read_text(encoding="utf-8").partition("# Appendix")[0]
     assert "**Supported.**" in summary and limit in summary
@@ -53,11 +53,11 @@ def test_no_number_of_tokens_a_parameter_lifts_that_limit(tmp_path):
     runs = fake_runs.pairs(tmp_path, layers=1, steps=5)
     for run in runs:
         run.summary["tokens"] = 10 * run.info["model"]["parameters"]
-    family = compare_runs(runs, "gelu")
-    claim = claim_text(Claim(text="RAF wins.", activation="raf"), family)
-    differences, claims = verdicts_table(family, [claim], 0, {}).to_text().split("\nClaims\n")
-    assert "head start" not in differences and "head start" in claims
-    assert "head start" in verdicts_table(family, [], 0, {}).to_text()
+    comparison_set = compare_runs(runs, "gelu")
+    claim = claim_text(Claim(text="RAF wins.", activation="raf"), comparison_set)
+    differences, claims = verdicts_table(comparison_set, [claim], 0, {}).to_text().split("\nClaims\n")
+    assert "may fade" not in differences and "may fade" in claims
+    assert "may fade" in verdicts_table(comparison_set, [], 0, {}).to_text()
     runs[0].summary["tokens"] //= 2
     assert is_short(runs[0])
     runs[0].info["recipe"]["start"] = {"run": "earlier"}
@@ -72,9 +72,9 @@ def test_a_study_ends_with_a_short_table_of_its_claims(tmp_path):
         activation = recipe.model.activation.name
         runs.append(fake_runs.pretrain(tmp_path, activation, recipe.seed, name=recipe.name, layers=1, steps=steps))
     stated = Statement(time=datetime.now(UTC), finished=0, baseline="gelu", claim=None, claims=study.claims)
-    family = compare_runs(runs, "gelu", stated=study.comparisons)
-    claims = [claim_text(claim, family, [stated]) for claim in study.claims]
-    screen = verdicts_table(family, claims, 0, {}).to_text(80)
+    comparison_set = compare_runs(runs, "gelu", stated=study.comparisons)
+    claims = [claim_text(claim, comparison_set, [stated]) for claim in study.claims]
+    screen = verdicts_table(comparison_set, claims, 0, {}).to_text(80)
     differences, last = screen.split("\nClaims\n")
     assert max(map(len, screen.splitlines())) <= 80 and len(last.splitlines()) <= 22
     assert len(re.findall(r"\] +(?:< )?0\.\d+  better$", differences, re.MULTILINE)) >= 9

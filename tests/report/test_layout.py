@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from actbench.report.tables.layout import aligned
 
-HEADERS = ["model", "activation", "Δ [95 %]", "p", "verdict"]
+HEADERS = ["model", "activation", "Δ (95% CI)", "p", "verdict"]
 NUMERIC = [False, False, True, True, False]
 ROWS = [
     ["a-small-decoder", "raf", "−0.0499 [−0.0533, −0.0464]", "< 0.001", "better"],
@@ -20,7 +20,7 @@ def test_a_table_that_fits_has_a_line_for_each_row():
 def test_a_name_that_rows_share_becomes_their_heading_before_a_number_wraps():
     assert [*aligned(HEADERS, ROWS, 66, NUMERIC)] == [
         "model",
-        "  activation                    Δ [95 %]        p  verdict",
+        "  activation                  Δ (95% CI)        p  verdict",
         "  ──────────  ──────────────────────────  ───────  ────────────",
         "a-small-decoder",
         "  raf         −0.0499 [−0.0533, −0.0464]  < 0.001  better",

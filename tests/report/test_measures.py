@@ -130,23 +130,23 @@ def compared(runs):
 
 
 @pytest.fixture(scope="module")
-def family(runs):
+def comparison_set(runs):
     return compared(runs)
 
 
-def on(family, **keys):
-    return claim_text(Claim(**USUAL | keys), family)
+def on(comparison_set, **keys):
+    return claim_text(Claim(**USUAL | keys), comparison_set)
 
 
-def test_each_measure_has_its_difference_and_its_verdict(family):
+def test_each_measure_has_its_difference_and_its_verdict(comparison_set):
     for keys, verdict, mean in CLAIMS:
-        (finding,) = on(family, **keys).data["findings"]
+        (finding,) = on(comparison_set, **keys).data["findings"]
         assert (finding["verdict"], finding["mean"]) == (verdict, pytest.approx(mean)), keys
 
 
 @pytest.mark.slow
-def test_each_measure_has_a_table(family):
-    tables = {table.name: table for table in suite_tables(family)}
+def test_each_measure_has_a_table(comparison_set):
+    tables = {table.name: table for table in suite_tables(comparison_set)}
     assert {name: (table.rows[0].cells[1:-2], table.rows[2].cells[-1]) for name, table in tables.items()} == {
         "texts": (("6.000", "8.000", "7.000"), "better"),
         "tasks-zero-shot": (("50.0", "60.0", "55.0"), "better"),
@@ -157,18 +157,18 @@ def test_each_measure_has_a_table(family):
         "units-needed": (("40.0",), "lower"),
         "largest-input": (("20.0",), "higher"),
     }
-    assert "context: 7 of 100 in SciQ." in tables["tasks-zero-shot"].to_text()
+    assert "context length: 7 of 100 in SciQ." in tables["tasks-zero-shot"].to_text()
     assert "acc" not in tables["tasks-bits-per-byte"].to_text()
 
 
-def test_a_measure_that_fails_its_control_has_no_verdict_anywhere(family):
+def test_a_measure_that_fails_its_control_has_no_verdict_anywhere(comparison_set):
     low, high = stats.ttest_1samp(GAINS, 0).confidence_interval()
     reason = f"quarter is not significantly worse than the baseline: +2.02 [+{low:.2f}, +{high:.2f}] points"
-    claim, sentences = on(family, task="piqa"), " ".join(findings(family)["whole"])
+    claim, sentences = on(comparison_set, task="piqa"), " ".join(findings(comparison_set)["whole"])
     assert reason in claim.brief and reason in claim.reasons[0] and reason in sentences
     assert "The activations differ by +2.02" in claim.brief
     assert "sciq, silu is" in sentences and "piqa, silu is" not in sentences
-    rows = [row.values for row in verdicts_table(family, [], 0, {}).rows]
+    rows = [row.values for row in verdicts_table(comparison_set, [], 0, {}).rows]
     assert {row["verdict"] for row in rows if row.get("task") == "piqa"} == {"no verdict"}
 
 
@@ -187,10 +187,10 @@ def test_neither_the_league_nor_a_dot_judges_a_loss_that_fails_its_control(tmp_p
     runs = losses(tmp_path, "swiglu", -1, name="quarter", layers=1, steps=5)
     for activation, plus in {"swiglu": 0, "gelu": 1, "relu": -1, "silu": -0.001}.items():
         runs += losses(tmp_path, activation, plus, name="whole", layers=1, steps=20)
-    family = compared(runs)
-    assert [row.values["group"] for row in league_table(family, ()).rows] == ["baseline", *["no verdict"] * 3]
-    assert {dot.label for dot in _dots(family.pretraining) if dot.filled} == {"swiglu"}
-    assert "margin" not in on(family).brief
+    comparison_set = compared(runs)
+    assert [row.values["group"] for row in league_table(comparison_set, ()).rows] == ["baseline", *["no verdict"] * 3]
+    assert {dot.label for dot in _dots(comparison_set.pretraining) if dot.filled} == {"swiglu"}
+    assert "margin" not in on(comparison_set).brief
 
 
 def test_each_depth_of_a_model_has_its_own_control(tmp_path):
@@ -212,23 +212,26 @@ def test_a_part_of_a_study_keeps_its_control_and_its_follow_ups(tmp_path, tiny_r
         assert {(node.model, len(node.follow_ups)) for node in nodes} == {("whole", 2), ("quarter", 2)}
 
 
-def test_only_a_single_tasks_score_is_held_against_the_paper(family):
-    assert "interval holds the paper's figure." in on(family, task="sciq", paper=1.1).brief
-    assert "interval excludes the paper's figure." in on(family, task="sciq", paper=-1.1).brief
+def test_only_a_single_tasks_score_is_held_against_the_paper(comparison_set):
+    assert "interval includes the paper's value." in on(comparison_set, task="sciq", paper=1.1).brief
+    assert "interval excludes the paper's value." in on(comparison_set, task="sciq", paper=-1.1).brief
     for keys in ({}, {"task": "zero-shot"}, {"task": "sciq", "measure": "bits_per_byte"}):
-        assert "paper's figure" not in on(family, paper=1.1, **keys).brief
+        assert "paper's value" not in on(comparison_set, paper=1.1, **keys).brief
 
 
-def test_ranks_get_a_verdict_only_between_matrices_of_one_shape(family):
+def test_ranks_get_a_verdict_only_between_matrices_of_one_shape(comparison_set):
     rank = {"measure": "rank_up", "direction": "higher"}
-    assert [on(family, **rank, against=rival).verdict for rival in (None, "gelu")] == ["cannot be judged", "supported"]
-    assert "shapes of their matrices" in on(family, **rank).brief
+    assert [on(comparison_set, **rank, against=rival).verdict for rival in (None, "gelu")] == [
+        "cannot be judged",
+        "supported",
+    ]
+    assert "shapes of their matrices" in on(comparison_set, **rank).brief
 
 
 def test_older_evaluations_have_no_bits_per_byte(tmp_path):
     parents = fake_runs.over_seeds(tmp_path, {"swiglu": [5], "silu": [5]}, name="whole", layers=1, steps=5)
-    family = compare_runs([fake_runs.zero_shot(tmp_path, parent, "sciq", 0.6) for parent in parents], "swiglu")
-    assert "actbench eval zero-shot adds" in on(family, measure="bits_per_byte", task="sciq").reasons[0]
+    comparison_set = compare_runs([fake_runs.zero_shot(tmp_path, parent, "sciq", 0.6) for parent in parents], "swiglu")
+    assert "actbench eval zero-shot adds" in on(comparison_set, measure="bits_per_byte", task="sciq").reasons[0]
 
 
 def test_rows_that_are_collected_from_several_folders_give_the_reports_difference(runs, tmp_path):
@@ -255,12 +258,12 @@ def test_what_the_study_cannot_judge_is_refused(tmp_path):
     namesakes = [{"eval": "perplexity", "corpus": f"{folder}/valid.txt"} for folder in "ab"]
     for changes, message in (
         (claiming(measure="rank"), "rank_up"),
-        (claiming(measure="rank_up"), "has no better direction"),
+        (claiming(measure="rank_up"), "has no default direction"),
         (claiming(measure="rank_up", direction="higher", task="sciq"), "has no tasks"),
         (claiming([], measure="similarity", direction="lower"), "add {analyze: similarity}"),
         (claiming(measure="bits_per_byte"), "needs a task"),
         (claiming(measure="loss", task="new"), "did you mean 'news'?"),
-        (claiming(task="texts"), "it takes measure: loss"),
+        (claiming(task="texts"), "it needs measure: loss"),
         (claiming(namesakes, measure="loss", task="texts"), "the same file name"),
         ({"controls": {"whole": "quater"}}, "did you mean 'quarter'?"),
         ({"controls": {"whole": "whole"}}, "its own control"),

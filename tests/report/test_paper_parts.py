@@ -98,9 +98,9 @@ def test_the_main_table_shows_no_difference_of_survivors(tmp_path):
 def test_an_activation_whose_runs_all_failed_is_in_the_main_table_and_the_methods(tmp_path):
     runs = fake_runs.pairs(tmp_path, **SMALL)
     runs += [fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "relu", s, finished=False, **SMALL)) for s in (0, 1)]
-    family = compare_runs(runs, "gelu")
-    assert main_table(family).rows[-1].cells[:2] == ("relu", "no result")
-    assert "2 runs failed, with ReLU" in methods(family, []).to_markdown()
+    comparison_set = compare_runs(runs, "gelu")
+    assert main_table(comparison_set).rows[-1].cells[:2] == ("relu", "no result")
+    assert "2 runs failed, with ReLU" in methods(comparison_set, []).to_markdown()
 
 
 def test_the_methods_give_the_denominator_and_degrees_that_ran(tmp_path):
@@ -133,7 +133,7 @@ def test_the_methods_have_the_values_of_the_runs(runs, grids):
         assert [value for value in values if value not in text] == []
         assert r"\sum_{i=0}^{5} a_i x^i}{1 + \sum_{j=1}^{4} |b_j x^j|}$" in text
         assert text.index("the-bert") < text.index("a-gpt")
-        assert "vertex" not in text and "extrapolated" not in text
+        assert "parabola" not in text and "extrapolated" not in text
     untuned = methods(compare_runs(runs, "gelu", RATE), []).to_markdown()
     assert "0.001 (GELU) and 0.002 (RAF)" in untuned and "grid" not in untuned
 

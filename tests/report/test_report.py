@@ -26,7 +26,14 @@ from support.paths import TESTS
 
 pytestmark = pytest.mark.figures
 
-PARTS = ["Losses", "Tasks and texts", "Learned activations", "Speed and memory", "Set-up", "Runs, data and environment"]
+PARTS = [
+    "Losses",
+    "Downstream evaluation",
+    "Learned activations",
+    "Speed and memory",
+    "Set-up",
+    "Runs, data and environment",
+]
 TEXT = StudyText("A <b>bold</b> title\x1b", "<script>alert(1)</script>\n\nA & B", (Claim(text="t", activation="raf"),))
 
 
@@ -90,8 +97,10 @@ def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_gro
     assert rows[0]["chosen.optimizer.lr"] == "0.001"
     costs = {row.values["activation"]: row.values for row in cost_table(compare_runs(runs, "gelu")).rows}
     assert costs["silu"]["speed_ratio"] == 0.5, "the median"
-    family = compare_runs(runs, "gelu")
-    titles = " ".join(column.title for column in (*league_table(family, []).columns, *cost_table(family).columns))
+    comparison_set = compare_runs(runs, "gelu")
+    titles = " ".join(
+        column.title for column in (*league_table(comparison_set, []).columns, *cost_table(comparison_set).columns)
+    )
     assert "speed ×" not in titles and "seconds" not in titles, "the runs may have shared the cores"
 
 

@@ -18,8 +18,8 @@ from support.fake_runs import pairs
 
 
 def tables(runs, baseline="gelu", stated=()):
-    family = compare_runs(runs, baseline, (), [PlannedComparison(activation=a, against=b) for a, b in stated])
-    return {table.name: table for table in result_tables(family)}
+    comparison_set = compare_runs(runs, baseline, (), [PlannedComparison(activation=a, against=b) for a, b in stated])
+    return {table.name: table for table in result_tables(comparison_set)}
 
 
 def cells(table, activation):
@@ -33,10 +33,12 @@ def test_results_and_differences_hold_the_paired_statistics_and_name_what_is_lef
     runs += [fake_runs.pretrain(tmp_path, "swiglu", 9), fake_runs.pretrain(tmp_path, "relu", finished=False)]
     results, differences, seeds = tables(runs).values()
     assert cells(results, "raf")["validation loss"] == "4.9467 ± 0.0208"
-    assert cells(differences, "raf")["Δ [95 %]"] == "−0.0533 [−0.0740, −0.0326]", "the interval of one of two tests"
+    assert cells(differences, "raf")["Δ (95% CI)"] == "−0.0533 [−0.0740, −0.0326]", "the interval of one of two tests"
     assert differences.rows[0].values["difference"]["interval_95"] == pytest.approx((-0.0677, -0.0390), abs=1e-4)
     assert cells(differences, "swiglu")["pairs"] == "0 (no seed in common, 4 dropped)"
-    assert "5 runs without a partner" in differences.notes[-1] and f"{runs[-1].id} (interrupted)" in results.notes[-1]
+    assert (
+        "5 runs without a paired run" in differences.notes[-1] and f"{runs[-1].id} (interrupted)" in results.notes[-1]
+    )
     assert [row.values["seeds_needed"] is None for row in seeds.rows] == [False, True], "two pairs are too few to plan"
     assert "no finished run with swigl" in tables(runs, "swigl")["pretraining"].notes[0]
 
@@ -84,12 +86,12 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
     runs += [fake_runs.finetune(tmp_path, run, task) for run in (runs[0], runs[6]) for task in ("cola", "rte")]
     assert [sentence.partition(": Δ")[0] for sentence in findings(compare_runs(runs, "gelu"))["bert-nano"]] == [
         "mish does not differ significantly from gelu",
-        "raf against gelu has no verdict: too few seeds (5 in pairs, and it takes 6).",
+        "raf against gelu has no verdict: too few seeds (5 paired, 6 needed).",
         "relu does not differ significantly from gelu",
         "relu2 is worse than gelu",
         "silu is better than gelu",
         "On cola (stand-in), rte (stand-in) and stand-in tasks (mean of 2), "
-        "mish against gelu has no verdict: too few seeds (1 in pairs, and it takes 6).",
+        "mish against gelu has no verdict: too few seeds (1 paired, 6 needed).",
     ]
     assert findings(compare_runs(runs[:1], "gelu")) == {
         "bert-nano": ["Only gelu was run: there is nothing to compare."]
@@ -101,13 +103,13 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
 
 def test_a_variant_whose_runs_all_failed_is_named_and_no_other_takes_its_label(tmp_path):
     runs = pairs(tmp_path, recipe={"optimizer": {"lr": 1e-3, "activation": {"frozen": True}}})
-    family = compare_runs([*runs, fake_runs.pretrain(tmp_path, "raf", finished=False)], "gelu")
-    assert findings(family)["bert-nano"] == [
+    comparison_set = compare_runs([*runs, fake_runs.pretrain(tmp_path, "raf", finished=False)], "gelu")
+    assert findings(comparison_set)["bert-nano"] == [
         "raf (frozen=True) is better than gelu: Δ = −0.0498 nats (95% CI −0.0609 to −0.0387; 6 paired seeds).",
         "No run of raf has a result (failed or unfinished).",
     ]
-    assert family.cohorts[0].find_variant("raf") is None
-    assert league_table(family, []).notes[-1] == "bert-nano: no finished run of raf."
+    assert comparison_set.cohorts[0].find_variant("raf") is None
+    assert league_table(comparison_set, []).notes[-1] == "bert-nano: no finished run of raf."
 
 
 def test_a_score_that_is_not_finite_is_left_out(tmp_path):
@@ -123,8 +125,8 @@ def test_the_runs_are_described_by_size_and_text(tmp_path):
     parts = [{"source": "files", "files": ["own.txt"], "weight": 3.0}, {"source": "builtin", "weight": 1.0}]
     run.info["recipe"]["corpus"] = {"source": "mixture", "parts": parts}
     size, corpus = describe_runs([run])
-    assert "434,816 parameters (234,567 per token" in size
-    assert "75 % the corpus in own.txt and 25 % the built-in" in corpus
+    assert "434,816 parameters (234,567 active per token" in size
+    assert "75% the corpus in own.txt and 25% the built-in" in corpus
 
 
 def test_a_large_study_on_real_text_has_only_the_caveat_on_learning_rates(tmp_path):
@@ -151,7 +153,8 @@ def test_each_limitation_has_its_caveat(tmp_path):
     runs[0].info["environment"]["processor"] = "another"
     text = " ".join(caveats([*runs, fake_runs.pretrain(tmp_path, "relu", finished=False)], "gelu"))
     for expected in (
-        *("1 run not finished", "not the papers' results", "built-in corpus stands in", "sst2 is a stand-in"),
+        *("exclude 1 unfinished run", "do not replicate the papers' numbers", "not a general pre-training corpus"),
+        "sst2 is a synthetic stand-in",
         *("a subset of 300 training examples", "differ in processor"),
     ):
         assert text.count(expected) == 1, expected
@@ -184,21 +187,24 @@ def test_a_checkpoint_has_estimates_over_finetuning_seeds_and_no_test(tmp_path):
         for parent, rate, score in ((gelu, None, 0.8), (raf, 1e-6, 0.7 - seed / 100), (raf, 1e-2, 0.5)):
             result = {"score": score, "selection": score, "settings": {"activation_lr": rate}}
             runs.append(fake_runs.finetune(tmp_path, parent, "sst2", seed, stand_in=False, **result))
-    family = compare_runs(runs, "gelu", ["activation_lr"])
+    comparison_set = compare_runs(runs, "gelu", ["activation_lr"])
     estimate = "On sst2, raf at activation_lr=1e-06 minus gelu is −12.5 [−14.5, −10.5] points (6 fine-tuning seeds)."
-    assert findings(family) == {"bert-nano": [estimate, ONE_CHECKPOINT]}
-    assert [c.difference.is_significant for c in family.checkpoint_estimates.values()] == [False]
+    assert findings(comparison_set) == {"bert-nano": [estimate, ONE_CHECKPOINT]}
+    assert [c.difference.is_significant for c in comparison_set.checkpoint_estimates.values()] == [False]
 
 
 def test_a_larger_model_gets_its_size_in_the_place_of_a_verdict(tmp_path):
     runs = pairs(tmp_path, layers=1)
     for run in runs[6:]:
         run.info["model"]["parameters"] = 434_816 * 5 // 4
-    family = compare_runs(runs, "gelu")
+    comparison_set = compare_runs(runs, "gelu")
     reason = "the model with raf has 25.0% more parameters than the one with gelu"
-    table, claim = verdicts_table(family, [], 0, {}), claim_text(Claim(text="RAF wins.", activation="raf"), family)
+    table, claim = (
+        verdicts_table(comparison_set, [], 0, {}),
+        claim_text(Claim(text="RAF wins.", activation="raf"), comparison_set),
+    )
     assert (table.rows[0].values["verdict"], claim.verdict) == ("no verdict", "cannot be judged")
-    assert all(reason in str(text) for text in (findings(family), table.notes, claim.meaning))
+    assert all(reason in str(text) for text in (findings(comparison_set), table.notes, claim.meaning))
 
 
 def test_a_caveat_names_the_functions_whose_outputs_alone_were_matched(tmp_path):

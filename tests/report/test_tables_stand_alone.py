@@ -52,7 +52,7 @@ def report(runs, tmp_path_factory):
 def test_a_constant_answer_is_marked_wherever_its_score_is_shown(runs, report):
     folder, screen = report
     assert re.search(r"gelu +50.0 +50.0 +50.0", screen) and re.search(r"silu +50.0† +50.0 +50.0†", screen)
-    assert "cola†" in screen and "rte†" not in screen and screen.count("†: one run or more") == 2
+    assert "cola†" in screen and "rte†" not in screen and screen.count("†: at least one run") == 2
     assert r"50.0$^\dagger$" in (folder / "tables/tasks-glue-300.tex").read_text("utf-8")
     (scores,) = (table for table in result_tables(compare_runs(runs, "gelu")) if table.name == "finetuning")
     assert [row.values["activation"] for row in scores.rows if "50.00†" in row.cells] == ["silu"]
@@ -94,7 +94,7 @@ def test_latex_has_the_model_the_metrics_and_the_note_which_the_terminal_prints_
     folder, screen = report
     for name in ("tasks-glue-300", "pretraining-differences"):
         latex = (folder / f"tables/{name}.tex").read_text("utf-8")
-        assert "bert-nano has 0.43 M parameters, and 20 steps of pre-training" in latex and NOTE in latex
+        assert "bert-nano has 0.43 M parameters and was pre-trained for 20 steps" in latex and NOTE in latex
     assert "accuracy on CoLA and RTE" in (folder / "tables/tasks-glue-300.tex").read_text("utf-8")
     assert NOTE in "\n".join(screen.splitlines()[-20:])
 
@@ -140,15 +140,15 @@ def test_a_claim_and_a_mean_over_tasks_say_that_an_answer_is_constant(tmp_path):
         cola.summary["constant_answer"] = {"dev": activation == "silu"}
         runs += [parent, cola, rte]
     claim = Claim(text="SiLU is better.", activation="silu", task="glue")
-    family = compare_runs(runs, "gelu", claim_of=claim.is_about)
-    assert "the same answer" in claim_text(claim, family).meaning
-    assert "With silu, one run or more" in " ".join(tasks_table(family).notes)
+    comparison_set = compare_runs(runs, "gelu", claim_of=claim.is_about)
+    assert "the same answer" in claim_text(claim, comparison_set).meaning
+    assert "With silu, at least one run" in " ".join(tasks_table(comparison_set).notes)
 
 
 def test_a_gate_with_its_baselines_very_losses_is_said_never_to_reach_its_bound(tmp_path):
     losses = {"swiglu": [5.0, 5.1], "bounded_swiglu": [5.0, 5.1], "situ_glu": [5.1, 5.0]}
-    family = compare_runs(fake_runs.over_seeds(tmp_path, losses, layers=1, steps=20), "swiglu")
-    for sentences in (verdicts_table(family, [], 0, {}).notes, *findings(family).values()):
+    comparison_set = compare_runs(fake_runs.over_seeds(tmp_path, losses, layers=1, steps=20), "swiglu")
+    for sentences in (verdicts_table(comparison_set, [], 0, {}).notes, *findings(comparison_set).values()):
         assert [sentence.split()[0] for sentence in sentences if "never reached" in sentence] == ["bounded_swiglu"]
 
 

@@ -40,9 +40,9 @@ Measure = Callable[[Sequence[ModelCurves], Sequence[str]], list[HeatMap]]  # (mo
 
 
 def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
-    """Draws a panel for each slot, or each of `slots`: every model's curve, initial curve (dotted) and inputs.
+    """Draws a panel for each layer, or only for `slots`: every model's curve, initial curve (dotted) and inputs.
 
-    Raises BadInput for a slot that no model has.
+    Raises BadInput if no model has one of the `slots`.
     """
     slots = chosen_slots(models, slots)
     # Models of one kind have shades of one colour.
@@ -54,12 +54,15 @@ def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str
 
 
 def plot_by_model(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
-    """Draws one panel per model and one line per slot, darker for later layers. Raises as `plot_by_layer`."""
+    """Draws one panel per model and one line per layer, darker for later layers.
+
+    Raises BadInput if no model has one of the `slots`.
+    """
     save(line_figure(_model_panels(models, chosen_slots(models, slots))), path)
 
 
 def plot_shapes(models: Sequence[ModelCurves], path: Path) -> None:
-    """As `plot_by_model`, but two panels wide and each on its own scale, since a cubic would flatten the others."""
+    """Like `plot_by_model`, but two panels wide. Each has its own y axis, because a cubic would flatten the rest."""
     slots = chosen_slots(models, None)
     save(line_figure([panel for model in models for panel in _model_panels([model], slots)], per_row=2), path)
 
@@ -67,11 +70,13 @@ def plot_shapes(models: Sequence[ModelCurves], path: Path) -> None:
 def plot_over_training(
     run: Run, path: Path, by: Literal["layer", "step"] = "layer", slots: Sequence[str] | None = None
 ) -> None:
-    """Draws how the curves moved, from the coefficients that the run logged at its validations or epochs.
+    """Draws how the curves changed over training, from the coefficients logged at each validation or epoch.
 
-    By layer: one panel per slot, with its curves from light (early) to dark (late). By step: a strip with one
-    panel per step and the layers overlaid. A .gif has one frame per step and one panel per slot. Raises BadInput
-    for another suffix than svg, png, pdf and gif, for a run that logged no coefficients, and for an unknown slot.
+    With `by="layer"`, each layer has a panel, with curves from light (early) to dark (late). With `by="step"`, each
+    step has a panel, with the layers overlaid. A .gif has one frame per step and one panel per layer.
+
+    Raises BadInput if the suffix is not svg, png, pdf or gif, if the run logged no coefficients, or if one of the
+    `slots` is unknown.
     """
     animated = figure_format(path, animated=True) == "gif"
     if animated and by == "step":
@@ -99,10 +104,13 @@ def plot_over_training(
 def plot_distances(
     measure: Measure, models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None
 ) -> list[HeatMap]:
-    """Draws and returns the maps of `between_slots`, `between_models` or `drift`. Raises as `plot_by_layer`."""
+    """Draws and returns the heat maps of `measure`, which is `between_slots`, `between_models` or `drift`.
+
+    Raises BadInput if no model has one of the `slots`.
+    """
     slots = chosen_slots(models, slots)
     maps = measure(models, slots)
-    # The layers set the scale, as the pooler's distances can be far larger.
+    # Only the layers set the colour scale, because the pooler's distances can be far larger.
     vmax = _largest(measure(models, _layers(slots))) or _largest(maps) or 1.0
     title = "RMS difference on [−3, 3]"
     if measure is drift:
@@ -112,7 +120,7 @@ def plot_distances(
 
 
 def between_slots(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
-    """Returns for each model the pairwise distances between those of `slots` that it has."""
+    """Returns a heat map for each model, with the pairwise distances between its curves at `slots`."""
     maps = []
     for model in models:
         curves = {slot: model.slots[slot].final for slot in slots if slot in model.slots}
@@ -122,15 +130,15 @@ def between_slots(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[H
 
 
 def between_models(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
-    """Returns the pairwise distances between models: first over all layers, if there are several, then per slot.
+    """Returns the pairwise distances between models: first over all layers, if there are several, then per layer.
 
-    Raises BadInput for fewer than two models, and where they do not have the same layers.
+    Raises BadInput for fewer than two models, or if the models do not have the same layers.
     """
     if len(models) < 2:
-        raise BadInput("distances between models need at least two of them")
+        raise BadInput("distances between models need at least two models")
     layers = _layers(slots)
     if any(slot not in model.slots for model in models for slot in layers):
-        raise BadInput("distances between models need models of as many layers")
+        raise BadInput("distances between models need models with the same number of layers")
     groups = {"All layers": layers} if len(layers) > 1 else {}
     groups |= {slot: [slot] for slot in slots}
     maps = []
@@ -144,7 +152,7 @@ def between_models(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[
 
 
 def drift(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
-    """Returns one map of the distances from the initial curve, by model and slot; NaN where a model lacks the slot."""
+    """Returns one heat map of each curve's distance from its initial curve, by model and layer; NaN if missing."""
     values = np.full((len(models), len(slots)), np.nan)
     for row, model in enumerate(models):
         for column, slot in enumerate(slots):
@@ -154,7 +162,7 @@ def drift(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
 
 
 def panel_title(slot: str) -> str:
-    """A slot's name for readers: layers count from 1, as in the papers."""
+    """Returns the display name of an activation site. Layers are counted from 1, as in the papers."""
     match = re.fullmatch(r"layers\.(\d+)(?:\.(.+))?", slot)
     if match is None:
         return slot.capitalize()
@@ -162,7 +170,7 @@ def panel_title(slot: str) -> str:
 
 
 def initial_label(models: Sequence[ModelCurves]) -> str:
-    """What the models' initial curves are, as in "before training"."""
+    """Returns the label of the models' initial curves, as in "before training"."""
     return " or ".join(sorted({model.start for model in models}))
 
 
@@ -196,7 +204,7 @@ def _model_panels(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[L
 
 
 def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str, ylim: AxisLimits) -> LinePanel:
-    """A panel of (label, colour, curve). Initial curves are dotted, and grey where several are the same."""
+    """Returns a panel of (label, colour, curve). Initial curves are dotted, and grey if several are identical."""
     dotted: dict[bytes, Line] = {}
     for _, colour, curve in curves:
         if curve.learnable:
@@ -209,13 +217,13 @@ def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str,
 
 
 def _y_limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, AxisLimits]:
-    """Each slot's vertical range. Layers share one, so that they can be compared."""
+    """Returns the y limits of each activation site. All layers share theirs, so that they can be compared."""
     layers = _layers(slots)
     return {slot: _y_range(models, layers if slot in layers else [slot]) for slot in slots}
 
 
 def _y_range(models: Sequence[ModelCurves], slots: Sequence[str]) -> AxisLimits:
-    """Returns limits that show the curves where 99 % of the inputs fall; elsewhere, only within TYPICAL_RANGE."""
+    """Returns limits that show the curves where 99% of the inputs fall; elsewhere, only within TYPICAL_RANGE."""
     curves = [model.slots[slot] for model in models for slot in slots if slot in model.slots]
     where_inputs_fall = [y[_input_range(curve)] for curve in curves for y in curve.channels or [curve.final]]
     elsewhere = [curve.final.clip(*TYPICAL_RANGE) for curve in curves]
@@ -225,7 +233,7 @@ def _y_range(models: Sequence[ModelCurves], slots: Sequence[str]) -> AxisLimits:
 
 
 def _input_range(curve: SlotCurve) -> slice:
-    """The points among which 99 % of the inputs fall; all where no inputs are known."""
+    """Returns the slice of X that covers 99% of the inputs, or all of X if the inputs are unknown."""
     if curve.inputs is None or not curve.inputs.any():
         return slice(None)
     cumulative = np.cumsum(curve.inputs) / curve.inputs.sum()

@@ -1,4 +1,4 @@
-"""How the coefficients of learnable activations moved over training: a figure and a table."""
+"""A figure and a table of how the coefficients of learnable activations changed over training."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -16,14 +16,14 @@ from actbench.report.numbers import fixed, join, mean_and_sd, mean_sd, value_ran
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run
 
-MAX_SET = 24  # coefficients of one parameter that get a line each
+MAX_SET = 24  # a parameter with more coefficients than this is drawn as a mean, not as one line each
 
 
 class Trajectory(NamedTuple):
-    """One coefficient of one slot of a run: its value at every step it was logged, the first before training.
+    """The values of one coefficient in one layer of a run, at every logged step. The first is before training.
 
-    `activation` is the variant's unique name. Of a coefficient per channel or per group, a value is their mean,
-    and `extremes` has the lowest and the highest at each step.
+    `activation` is the variant's unique name. If the coefficient is per channel or per group, `values` holds the mean,
+    and `extremes` holds the minimum and the maximum at each step.
     """
 
     activation: str
@@ -36,9 +36,9 @@ class Trajectory(NamedTuple):
 
 
 def trajectories(runs: Sequence[Run]) -> list[Trajectory]:
-    """Returns the runs' coefficients, in the order of variants, seeds and slots.
+    """Returns the trajectories of the runs' coefficients, ordered by variant, seed and layer.
 
-    Raises BadInput for a run that logged none, or different ones at different steps.
+    Raises BadInput if a run logged no coefficients, or different coefficients at different steps.
     """
     paths: list[Trajectory] = []
     for name, variant in named_variants(cohorts(runs)).items():
@@ -46,13 +46,13 @@ def trajectories(runs: Sequence[Run]) -> list[Trajectory]:
             try:
                 paths += _trajectories_of(name, run)
             except (KeyError, TypeError, ValueError) as error:
-                message = f"damaged: the coefficients of one step do not fit those of another ({error!r})"
+                message = f"damaged: the coefficients of one step do not match those of another ({error!r})"
                 raise BadInput(Problem(message, str(run.folder / "metrics.jsonl"))) from None
     return paths
 
 
 def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
-    """Draws one panel per variant and slot, with one colour per coefficient and one line per seed."""
+    """Draws one panel per variant and layer, with one colour per coefficient and one line per seed."""
     panels = []
     for variant, of_variant in grouped(paths, lambda path: path.activation).items():
         names = list(dict.fromkeys(path.coefficient for path in of_variant))
@@ -65,16 +65,14 @@ def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
                 lines.append(
                     Line(path.coefficient, colour, np.array(path.steps), np.array(path.values), band, width=1.1)
                 )
-            title, band_label = (
-                f"{variant}, {panel_title(slot).lower()}",
-                CHANNELS if any(each.band for each in lines) else "",
-            )
+            title = f"{variant}, {panel_title(slot).lower()}"
+            band_label = CHANNELS if any(line.band for line in lines) else ""
             panels.append(LinePanel(title, "step", "value", lines, band_label=band_label))
     save(line_figure(panels), file)
 
 
 def coefficients_table(paths: Sequence[Trajectory]) -> Table:
-    """One row per variant, slot and coefficient: its value before and after training, and the change, over seeds."""
+    """Returns a row per variant, layer and coefficient: its initial value, final value and change, over seeds."""
     rows = []
     groups = grouped(paths, lambda path: (path.activation, path.slot, path.coefficient))
     for (variant, slot, name), seeds in groups.items():
@@ -87,12 +85,12 @@ def coefficients_table(paths: Sequence[Trajectory]) -> Table:
             rows[-1]["channels"] = {"min": min(extremes), "max": max(extremes)}
     last_steps = sorted({path.steps[-1] for path in paths})
     ends = join(f"{step:,}" for step in last_steps)
-    note = f"First: before training, or where it was logged first; last: after {ends} steps."
-    columns = [text("activation"), text("slot"), text("coefficient"), number("seeds")]
+    note = f"First: before training, or at the first logged step; last: after {ends} steps."
+    columns = [text("activation"), text("layer", "slot"), text("coefficient"), number("seeds")]
     columns += [number(title, show=mean_and_sd(4)) for title in ("first", "last", "moved")]
     if any("channels" in row for row in rows):
         columns.append(number("last, over channels", "channels", lambda ends: value_range([*ends.values()], fixed(3))))
-        note += " Of a coefficient per channel, the first three figures are means over the channels."
+        note += " For a per-channel coefficient, the first three numbers are means over the channels."
     return Table.of("coefficients", "Coefficients over training, mean ± sd over seeds", columns, rows, [note])
 
 
@@ -118,7 +116,10 @@ def _trajectories_of(variant: str, run: Run) -> Iterator[Trajectory]:
 
 
 def _set_size(logged: Any, has_several_sets: bool, width: int | None) -> int:
-    """The number of coefficients in one set of a logged parameter. Sets lie along its first axis, or its channels."""
+    """Returns the number of coefficients in one set of a logged parameter.
+
+    A set is the coefficients of one function. The sets lie along the parameter's first axis, or along its channels.
+    """
     if isinstance(logged, Mapping):
         return 1
     shape = np.shape(logged)[1:] if has_several_sets else np.shape(logged)
@@ -127,7 +128,10 @@ def _set_size(logged: Any, has_several_sets: bool, width: int | None) -> int:
 
 
 def _over_sets(logged: Any, size: int) -> Array:
-    """Returns (3, size): the mean, minimum and maximum over a parameter's sets. A large one logs only those."""
+    """Returns the mean, minimum and maximum over a parameter's sets, with shape (3, size).
+
+    A large parameter is logged as just these three statistics.
+    """
     if isinstance(logged, Mapping):
         return np.array([[logged["mean"]], [logged["min"]], [logged["max"]]])
     sets = np.reshape(logged, (-1, size))

@@ -1,4 +1,4 @@
-"""The colours of figures. An activation has the same colour in every figure, because its name alone decides that."""
+"""The colours of figures. An activation's colour depends on its name, so it is the same in every figure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from actbench.report.spelling import SPELLINGS
 if TYPE_CHECKING:
     from actbench.analysis.cohorts import Variant
 
-# After Okabe & Ito (2008) and the muted scheme of Tol (2021), each with a contrast of 3 on white at least (WCAG 2.2).
+# After Okabe & Ito (2008) and the muted scheme of Tol (2021), each with a contrast of at least 3:1 on white (WCAG 2.2).
 KNOWN_COLOURS = {
     "gelu": "#222222",
     "raf": "#d55e00",
@@ -35,9 +35,9 @@ KNOWN_COLOURS = {
     "swish_beta": "#af8e3b",
 }
 SPARE_COLOURS = ("#7b2fbe", "#8c510a", "#e0115f", "#5f8700", "#b2182b", "#4b4bd6", "#c000c0", "#01555e")
-PALETTE = tuple(KNOWN_COLOURS.values())  # for things that are no activations, such as tasks
+PALETTE = tuple(KNOWN_COLOURS.values())  # for anything other than activations, such as tasks
 MUTED = "#6b6b6b"
-MAX_SHADES = 3  # of one colour that a reader can tell apart
+MAX_SHADES = 3  # the most shades of one colour that a reader can distinguish
 
 
 def colours(names: Iterable[tuple[str, str]]) -> dict[str, str]:
@@ -62,7 +62,7 @@ def colours(names: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def _spare_colour(name: str, taken: Iterable[str]) -> str:
-    """The colour that the name hashes to or, if that is taken, the next free one."""
+    """Returns the colour that the name hashes to or, if that is taken, the next free one."""
     start = zlib.crc32(name.encode()) % len(SPARE_COLOURS)
     candidates = SPARE_COLOURS[start:] + SPARE_COLOURS[:start]
     return min(candidates, key=list(taken).count)
@@ -74,12 +74,12 @@ def variant_colours(variants: Iterable[tuple[str, Variant]]) -> dict[str, str]:
 
 
 def shades(colour: str, count: int) -> list[str]:
-    """The colour itself and lighter ones after it, for lines of one activation."""
+    """Returns `count` shades, from the colour itself to lighter ones, for several lines of one activation."""
     lighter = LinearSegmentedColormap.from_list("", [colour, "white"])
     return [to_hex(lighter(fraction)) for fraction in np.linspace(0, 0.55, count)]
 
 
 def progress_colours(count: int) -> list[str]:
     """Colours from light to dark, for ordered things: layers, or steps of training."""
-    # Without viridis's yellow, which is lost on white.
+    # Without viridis's yellow, which is hard to see on white.
     return [to_hex(colormaps["viridis_r"](fraction)) for fraction in np.linspace(0.14, 1.0, count)]

@@ -37,7 +37,7 @@ Array = NDArray[np.float64]
 METADATA: dict[str, dict[str, None]] = {"pdf": {"CreationDate": None}, "png": {"Software": None}, "svg": {"Date": None}}
 STYLE = Path(__file__).with_name("figures.mplstyle")
 
-COLUMN, PAGE = 3.25, 6.75  # inches: the widths of a paper with two columns, such as ICML's
+COLUMN, PAGE = 3.25, 6.75  # inches: the column width and the text width of a two-column paper, such as ICML's
 LEGEND_ROW = 0.17  # inches
 BAND_OPACITY = 0.16
 MAX_MARKED = 12  # a line with more points has no markers
@@ -53,7 +53,7 @@ _also_as_pdf = ContextVar("also_as_pdf", default=False)
 
 @contextlib.contextmanager
 def style() -> Iterator[None]:
-    """The settings a figure is built and saved under, with those of the user's matplotlibrc on top."""
+    """Applies our matplotlib style, overridden by the user's matplotlibrc. Build and save figures inside it."""
     settings = rc_params_from_file(matplotlib_fname(), use_default_template=False)
     # Reading the backend would import pyplot.
     own: dict[Any, Any] = {key: settings[key] for key in settings if key != "backend"}
@@ -62,7 +62,7 @@ def style() -> Iterator[None]:
 
 
 def figure_format(path: Path, *, animated: bool = False) -> str:
-    """The format that the path's suffix names. Raises BadInput for any but svg, png, pdf and, if `animated`, gif."""
+    """Returns the format of the path's suffix. Raises BadInput unless it is svg, png, pdf or, if `animated`, gif."""
     suffix = path.suffix.removeprefix(".").lower()
     known = [*METADATA, "gif"] if animated else list(METADATA)
     if suffix in known:
@@ -73,7 +73,7 @@ def figure_format(path: Path, *, animated: bool = False) -> str:
 
 @contextlib.contextmanager
 def also_as_pdf() -> Iterator[None]:
-    """Within it, `save` writes a PDF beside each figure, which is quicker than drawing the figure again."""
+    """Inside this context, `save` also writes a PDF of each figure, which is faster than drawing the figure twice."""
     token = _also_as_pdf.set(True)
     try:
         yield
@@ -88,7 +88,7 @@ def save(figure: Figure, path: Path) -> None:
     """
     _write(figure, path)
     if _also_as_pdf.get():
-        figure.set_layout_engine("none")  # keeps the layout that was just found
+        figure.set_layout_engine("none")  # reuses the layout that was just computed
         _write(figure, path.with_suffix(".pdf"))
 
 
@@ -96,18 +96,18 @@ def _write(figure: Figure, path: Path) -> None:
     suffix = figure_format(path)
     path.parent.mkdir(parents=True, exist_ok=True)
     drawn = io.BytesIO()
-    # The ids in an SVG depend on its name, so that a page can hold several.
+    # Salting the SVG's ids with its name keeps them unique when an HTML page embeds several figures.
     with style(), context({"svg.hashsalt": path.stem}):
         figure.savefig(drawn, format=suffix, metadata=METADATA[suffix])
     content = drawn.getvalue()
-    if suffix == "svg":  # a control character of a name would make it unreadable
+    if suffix == "svg":  # a control character in a label would make the XML invalid
         content = strip_control_chars(content.decode()).encode()
     write_bytes(path, content)
 
 
 @dataclass(frozen=True)
 class Line:
-    """A line; `band` is the range of its seeds, (low, high). Lines of one label share an entry in the legend."""
+    """A line of a plot. `band` is the range over seeds, (low, high). Lines with equal labels share a legend entry."""
 
     label: str
     colour: str
@@ -152,13 +152,13 @@ class HeatMap(NamedTuple):
 
 
 def mean_line(label: str, colour: str, x: Array, seeds: Array, width: float = 1.5) -> Line:
-    """The mean of several seeds' values, (seeds, points), in a band from the lowest to the highest."""
+    """Returns the mean of `seeds`, of shape (seeds, points), with a band from the lowest to the highest seed."""
     return Line(label, colour, x, seeds.mean(0), (seeds.min(0), seeds.max(0)), width=width)
 
 
 @style()
 def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figure:
-    """The panels in rows, with one legend of all lines above. Activations are spelled as in their papers."""
+    """Draws the panels in rows, below one shared legend. Activations are spelled as in their papers."""
     named = [line for panel in panels for line in panel.lines if line.label]
     keys: list[Artist] = []
     for label, line in {line.label: line for line in named}.items():
@@ -178,7 +178,10 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
 
 
 def panel_grid(count: int, keys: Sequence[Artist], per_row: int | None = None) -> tuple[Figure, list[Axes]]:
-    """A figure with room for a legend of these keys. One panel fills a paper's column, and several fill its page."""
+    """Returns a figure and its axes, with room for a legend of `keys`.
+
+    A single panel is as wide as a paper's column, and several panels are as wide as its page.
+    """
     per_row = min(per_row or _per_row(count), count)
     width = COLUMN if per_row == 1 else PAGE
     panel_height = max(1.6, 0.68 * width / per_row)
@@ -240,9 +243,8 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
     for line in panel.lines:
         if line.band is not None:
             axes.fill_between(line.x, *line.band, color=line.colour, alpha=BAND_OPACITY, linewidth=0)
-        max_marked = (
-            MAX_MARKED if panel.integer_x or panel.x_ticks else 1
-        )  # a single point is invisible without a marker
+        # A single point always gets a marker, because it would be invisible without one.
+        max_marked = MAX_MARKED if panel.integer_x or panel.x_ticks else 1
         marker = "o" if len(line.x) <= max_marked or line.style == "none" else None
         axes.plot(line.x, line.y, color=line.colour, linewidth=line.width, linestyle=line.style, marker=marker)
     if panel.integer_x:
@@ -258,7 +260,7 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
     low, high = axes.get_ylim()
     strip = HISTOGRAM_HEIGHT * (high - low)
     fill = len(panel.inputs) == 1  # overlapping fills would blend into a colour that matches no line
-    for bins in panel.inputs:  # in a strip beneath the lines, the highest bin as high as the strip
+    for bins in panel.inputs:  # drawn in a strip beneath the lines, and scaled so that the highest bin fills it
         heights = low - strip + strip * bins.y / (bins.y.max() or 1.0)
         axes.stairs(heights, bins.x, baseline=low - strip, fill=fill, color=bins.colour, alpha=0.4 if fill else 1)
         axes.set_ylim(low - 1.05 * strip, high)

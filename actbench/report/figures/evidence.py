@@ -1,4 +1,4 @@
-"""The README's figure: the papers' three claims against the size of the model, and a reader's runs among ours."""
+"""The README's figure: our results on the papers' three claims against model size, optionally with a user's runs."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,17 +12,17 @@ from actbench.report.evidence import ClaimEvidence
 from actbench.report.figures.drawing import PAGE, save, style
 from actbench.report.numbers import count
 
-# The figure has no background, and each of these stands out on white and on black.
+# The figure has no background, so these colours must be visible on both white and black.
 INK, OURS, YOURS = "#808080", "#3b82f6", "#e8590c"
-SIZE = 11  # of the type, which can then be read on a phone
-FILLS = {"adamw": OURS, "muon": "none"}  # of a dot, by its optimiser
+SIZE = 11  # font size, large enough to read on a phone
+FILLS = {"adamw": OURS, "muon": "none"}  # the fill colour of a dot, by optimiser
 BREAK, PAPER_AT = 3e6, 7e6  # the papers' models are a thousand times as large as ours, so the axis is broken
-NUDGE = 1.12  # the factor between dots of one size, so that their intervals do not hide each other
+NUDGE = 1.12  # dots of equal model size are shifted by this factor, so that their error bars do not overlap
 
 
 @style()
 def plot_evidence(claims: Sequence[ClaimEvidence], comparisons: Sequence[Comparison], path: Path) -> None:
-    """Draws a panel for each claim. Those of the `comparisons` that test it are drawn as stars."""
+    """Draws a panel for each claim. The `comparisons` that test a claim are added to its panel as stars."""
     figure = Figure(figsize=(PAGE, 3.3), facecolor="none", layout="constrained")
     panels = figure.subplots(1, len(claims), sharey=True)
     for axes, claim in zip(panels, claims, strict=True):

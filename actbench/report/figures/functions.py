@@ -13,12 +13,15 @@ from actbench.config.placement import as_label, short_name
 from actbench.report.figures.colours import colours
 from actbench.report.figures.drawing import Line, LinePanel, figure_format, line_figure, save
 
-# Lines take these in turn: a RAF starts as GELU, and as a solid line would hide it.
+# Line styles alternate, because a RAF is initialised to GELU, and one solid line would hide the other.
 STYLES: tuple[Literal["-", "--", ":"], ...] = ("-", "--", ":")
 
 
 def plot_functions(texts: Sequence[str], path: Path) -> None:
-    """Draws activations, named as on the command line, on [-4, 4]. Raises BadInput as `create` and `save` do."""
+    """Draws activations and their derivatives on [-4, 4]. `texts` name them as on the command line.
+
+    Raises BadInput for an unknown activation or option, or for an unsupported file suffix.
+    """
     figure_format(path)
     graphs: dict[str, Graph] = {}
     names: dict[str, str] = {}
@@ -40,7 +43,7 @@ def plot_functions(texts: Sequence[str], path: Path) -> None:
 
 
 def _labels(graphs: dict[str, Graph]) -> dict[str, str]:
-    """The legend's entries. One says what is held fixed where an output depends on more than one input."""
+    """Returns the legend's labels. If an output depends on several inputs, the label says how the others are set."""
     short = {text: short_name(text) if as_label(text) == text else as_label(text) for text in graphs}
     labels = {}
     for text, graph in graphs.items():

@@ -1,4 +1,4 @@
-"""Figures of results: differences to the baseline, how the loss fell, and gains over all tasks."""
+"""Figures of results: differences from the baseline, loss curves, and performance profiles over tasks."""
 
 import json
 import math
@@ -32,7 +32,7 @@ SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # so that tiny differences look 
 SKIPPED_FRACTION = 0.2  # the start of training is not drawn: the initial drop would dwarf all differences
 MAX_LABEL = 14  # characters beside a row of a figure that is one column wide
 MAX_POINTS = 300  # per line of the interactive chart
-MIN_CURVE_POINTS = 6  # a line through fewer validations would show a course that nobody has measured
+MIN_CURVE_POINTS = 6  # a line through fewer validations would suggest a curve that was not measured
 MAX_BANDS = 6  # more would hide each other, and the lines
 SMOOTHED, RAW, VALIDATED = KINDS = ("training, smoothed", "training, as logged", "validation")
 UNITS = {
@@ -45,7 +45,7 @@ Rows = Sequence[Row]
 
 
 class Dot(NamedTuple):
-    """A difference to the baseline with its interval; it is `filled` if significant."""
+    """A difference from the baseline with its confidence interval. It is `filled` if statistically significant."""
 
     label: str
     mean: float
@@ -55,21 +55,22 @@ class Dot(NamedTuple):
 
     @classmethod
     def of(cls, finding: Finding, label: str, digits: int, against: str | None = None) -> "Dot":
-        """The marker of a finding that has a mean."""
+        """Returns the dot of a finding, which must have a mean difference."""
         mean = finding.difference.mean
         assert mean is not None
         text = significant(mean, digits, "+")
         if against:
-            text += f" to {against}"
+            text += f" vs {against}"
         if finding.verdict in ("no verdict", "runs failed"):
             text += ", no verdict"
         return cls(label, mean, finding.difference.interval or (mean, mean), finding.verdict in SIGNIFICANT, text)
 
 
 def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, str], path: Path) -> None:
-    """Draws a panel for each model, task and text: every activation's difference to the baseline, the best first.
+    """Draws a panel for each model, task and corpus: every activation's difference from the baseline, best first.
 
-    Dots are filled if the difference is significant, else hollow. Raises BadInput where there is no difference.
+    A dot is filled if the difference is significant, and hollow otherwise. Raises BadInput if there is no difference to
+    draw.
     """
     by_cohort = grouped(comparisons, lambda comparison: comparison.cohort)
     panels = [group for group in by_cohort.values() if len(_dots(group)) > 1]
@@ -155,7 +156,7 @@ def plot_profiles(variants: Sequence[TaskScores], baseline: str, colour_of: Mapp
 
 
 def _validate_often(logs: Iterable[Rows]) -> bool:
-    """Whether any of the runs, each given by its logged rows, has enough validations for a curve."""
+    """Whether any run has enough validation losses for a curve. `logs` holds each run's logged rows."""
     return any(len(logged_losses(rows, "validation", "step").loss) >= MIN_CURVE_POINTS for rows in logs)
 
 
@@ -166,12 +167,13 @@ def plot_curves(
     chosen: Sequence[str] = (),
     colour_of: Mapping[str, str] | None = None,
 ) -> None:
-    """Draws the runs' validation losses, thick, and training losses, thin, in a panel for each cost in `against`.
+    """Draws the runs' validation losses (thick) and training losses (thin), with a panel for each cost in `against`.
 
-    If the runs validate only a few times, the training losses are the thick lines, and the validations are dots.
-    Seeds of one activation share a colour; where there are several, their mean is drawn in a band from the lowest to
-    the highest. A single run's training losses are drawn as logged, too. For `chosen`, see `cohorts`. Raises BadInput
-    for runs that are not pre-trainings or have logged nothing.
+    If the runs have only a few validation losses, those are drawn as dots, and the training losses are the thick lines.
+    Several seeds of one activation are drawn as their mean, with a band from the lowest to the highest seed. For a
+    single run, the unsmoothed training loss is drawn too. For `chosen`, see `cohorts`.
+
+    Raises BadInput if a run is not a pre-training run, or has logged no losses.
     """
     logs = {run.id: run.metrics() for run in runs}
     problems = [_why_not_drawable(run, logs[run.id]) for run in runs]
@@ -198,9 +200,9 @@ def plot_curves(
 
 
 def plot_differences_over_training(comparisons: Sequence[Comparison], colour_of: Mapping[str, str], path: Path) -> None:
-    """Draws each variant's loss minus its partner's against tokens: training losses as a line, validations as dots.
+    """Draws each variant's loss minus its baseline's against tokens: training as a line, validation as dots.
 
-    The runs of a pair get the same batches, so their difference is free of most of the noise in a training loss.
+    The runs of a pair see the same batches, so most of the noise in the training loss cancels in their difference.
     """
     lines, dots = [], []
     for comparison in comparisons:
@@ -217,20 +219,20 @@ def plot_differences_over_training(comparisons: Sequence[Comparison], colour_of:
 
 
 def _paired_curves(comparison: Comparison, kind: LossKind) -> list[Curve]:
-    """For each seed that both sides have, the variant's loss minus its partner's, for as long as both trained."""
+    """Returns the variant's loss minus the paired run's for each shared seed, at the token counts that both logged."""
     assert comparison.partner is not None
     differences = []
     for seed in sorted(comparison.variant.runs.keys() & comparison.partner.runs.keys()):
         curve = curves_of(comparison.variant.runs[seed], kind)["tokens"]
         partner = curves_of(comparison.partner.runs[seed], kind)["tokens"]
-        tokens, at, partner_at = np.intersect1d(curve.spent, partner.spent, return_indices=True)
+        tokens, indices, partner_indices = np.intersect1d(curve.spent, partner.spent, return_indices=True)
         if len(tokens):
-            differences.append(Curve(tokens, curve.loss[at] - partner.loss[partner_at]))
+            differences.append(Curve(tokens, curve.loss[indices] - partner.loss[partner_indices]))
     return differences
 
 
 def _validation_dots(colour: str, curves: Sequence[Curve]) -> Line:
-    """A dot for the mean of the seeds' first validations, one for their second, and so on, and one for their last."""
+    """Returns a dot for each validation, averaged over seeds. The last dot averages each seed's final validation."""
     count = min((len(curve.loss) for curve in curves), default=0)
     numbers = [*range(count - 1), -1] if count else []  # with a budget in minutes, some seeds have more than others
     x = np.array([fmean(curve.spent[number] for curve in curves) for number in numbers])
@@ -238,7 +240,7 @@ def _validation_dots(colour: str, curves: Sequence[Curve]) -> Line:
     return Line(VALIDATED, colour, x, y, style="none")
 
 
-DRAWN_COSTS: tuple[Resource, ...] = ("tokens", "flops")  # seconds depend on what else ran at the time
+DRAWN_COSTS: tuple[Resource, ...] = ("tokens", "flops")  # wall-clock time depends on the machine's other load
 
 
 def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "validation") -> None:
@@ -259,17 +261,18 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "val
             final = np.mean([seed[spent].loss[-1] for seed in curves[baseline.label]])
             x = np.concatenate([line.x for line in lines])
             ends = np.array([x.min(), x.max()]) if len(x) else np.zeros(2)
-            level = Line("", colour_of[baseline.label], ends, np.full(2, final), style="--", width=0.8)
-            panels.append(_panel(cohort.name, spent, [*lines, level]))
+            target = Line("", colour_of[baseline.label], ends, np.full(2, final), style="--", width=0.8)
+            panels.append(_panel(cohort.name, spent, [*lines, target]))
     save(line_figure(panels, len(DRAWN_COSTS)), path)
 
 
 def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, object]:
-    """The data of the page's interactive chart of a model's losses.
+    """Returns the data of the HTML page's interactive chart of a model's losses.
 
-    `lines` are the activations' means over seeds, then the seeds of each; `of` is the index of the activation. For
-    either kind of loss there are the steps, then one column per line. Training losses are averaged over nearby steps
-    where there are many; validation losses are subsampled. With `few_validations`, the chart opens on training losses.
+    `lines` describes each activation's mean over seeds, followed by the individual seeds. A line's `of` is the index of
+    its activation. `train` and `validation` each hold the steps, followed by one column per line. Above MAX_POINTS
+    points, training losses are averaged over nearby steps, and validation losses are subsampled. If `few_validations`
+    is true, the chart initially shows the training loss.
     """
     means, seeds = [], []
     for number, variant in enumerate(cohort.variants):
@@ -306,7 +309,10 @@ def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
 def _lines(
     label: str, colour: str, runs: Sequence[Run], logs: Mapping[str, Rows], spent: Resource, as_dots: bool
 ) -> list[Line]:
-    """The losses of a variant's runs, whose logged rows are in `logs`. The validations may be drawn `as_dots`."""
+    """Returns the loss curves of a variant's runs, from their logged rows in `logs`.
+
+    With `as_dots`, validation losses are dots instead of a line.
+    """
 
     def logged(run: Run, kind: LossKind) -> Curve:
         if spent != "flops":
@@ -329,10 +335,10 @@ def _lines(
 def mean_curve(
     label: str, colour: str, curves: Sequence[Curve], width: float = 1.5, skipped: float = SKIPPED_FRACTION
 ) -> Line:
-    """The mean of a variant's seeds, without its `skipped` first part.
+    """Returns the mean curve over a variant's seeds, without the first `skipped` fraction of training.
 
-    Seeds take different times. So they are averaged at equal fractions of their training, and the line ends at their
-    mean time with their mean final loss.
+    Seeds can take different times, so they are averaged at equal fractions of their training. The line ends at their
+    mean cost and their mean final loss.
     """
     if not curves:
         return Line(label, colour, np.empty(0), np.empty(0))

@@ -1,4 +1,4 @@
-"""Draws the activations of a model in memory: those that `actbench.swap` has put there, or those of its recipe."""
+"""Draws the activations of a model in memory, whether `actbench.swap` inserted them or its recipe specified them."""
 
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,7 @@ from actbench.config.placement import POOLER
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.activations import plot_by_layer
 
-Pairs = dict[str, tuple[Activation, Activation]]  # by slot: an activation as it is, and as it started
+Pairs = dict[str, tuple[Activation, Activation]]  # activation site -> (current activation, initial activation)
 
 
 def plot_swapped(model: nn.Module, path: Path, sample: Any, of_recipe: Pairs) -> None:
@@ -55,7 +55,7 @@ def _recipes_curves(model: nn.Module, sample: Any, pairs: Pairs) -> dict[str, Sl
 
 
 def _titles(names: list[str]) -> list[str]:
-    """The report's names for layers, each with what its number alone does not say, such as "decoder"."""
+    """Turns module names into layer titles. A title keeps any distinguishing part of the path, such as "decoder"."""
     paths = [name.split(".") for name in names]
     common = set(paths[0]).intersection(*paths)
     titles = []
@@ -80,7 +80,7 @@ def _slot_curve(
     coordinates = coordinates_of(activation)
     if coordinates is not None:
         coordinates.offset.zero_()
-    learns = bool(list(activation.parameters())) if start else coordinates is not None
+    is_learnable = bool(list(activation.parameters())) if start else coordinates is not None
     initial = curve((start or activation).eval(), points, rows).double().numpy()
     histogram = None if inputs is None else np.histogram(inputs.numpy(), EDGES)[0] / inputs.numel()
-    return SlotCurve(title, activation.name, learns, initial, final, histogram, activation.whole_row)
+    return SlotCurve(title, activation.name, is_learnable, initial, final, histogram, activation.whole_row)

@@ -14,7 +14,8 @@ from actbench.store import Run
 
 RATES = {RATE: "peak learning rate", COEFFICIENT_RATE: "learning rate of coefficients"}
 CAPTION = (
-    "Validation loss on the tuning seed. Where the grid has further keys, a point has their best values. Runs that "
+    "Validation loss on the tuning seed. If the grid also varies other keys, each point uses their best values. Runs "
+    "that "
     "diverged are not drawn."
 )
 
@@ -40,7 +41,7 @@ def plot_tuning(grids: Sequence[Sequence[Run]], keys: Sequence[str], colour_of: 
 
 
 def varied_rate(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> str | None:
-    """The key of the first learning rate of which a grid has tried several values."""
+    """Returns the key of the first learning rate that a grid search varied, or None."""
     for key in RATES:
         if key in keys and any(len({_value(run, key) for run in grid}) > 1 for grid in grids):
             return key
@@ -48,5 +49,5 @@ def varied_rate(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> str | No
 
 
 def _value(run: Run, key: str) -> float:
-    """0 where the rate is not set, as for the coefficients of an activation that has none."""
+    """Returns the learning rate at `key`, or 0 if it is unset, as for an activation without coefficients."""
     return float(value_at(run.info["recipe"], key) or 0)

@@ -1,12 +1,12 @@
 """The table that papers print: a row for each activation, a column for each task, then their mean and its verdict.
 
-    activation  CoLA  RTE   mean  Δ mean [95 %]      verdict
+    activation  CoLA  RTE   mean  Δ mean (95% CI)    verdict
     gelu         4.1  52.3  28.2
     raf          5.0  53.1  29.1  +0.9 [−0.4, +2.1]  inconclusive
 
-Tasks that share such a mean are a *suite*, such as GLUE with 100 examples (analysis/suites.py). `task_table` lays out
-plain numbers, and `suite_tables` fills it from runs. Each function `_on_...` writes one of the notes beneath it, which
-say what the numbers leave out.
+The tasks that are averaged together form a *suite*, such as GLUE with 100 examples (analysis/suites.py). `task_table`
+lays out given numbers, and `suite_tables` builds the tables from runs. Each function `_on_...` writes one of the notes
+beneath a table.
 """
 
 from collections import Counter
@@ -37,13 +37,13 @@ SUBSET = "*"
 
 @dataclass(frozen=True)
 class TaskRow:
-    """An activation or a control. `finding` is on its mean, against another row's."""
+    """The row of an activation or a control. `finding` compares its mean over tasks with that of another row."""
 
     label: str
     results: Results
     finding: Finding | None = None
     runs: tuple[str, ...] = ()
-    marks: Mapping[str, str] = field(default_factory=dict)  # by task: what follows its score
+    marks: Mapping[str, str] = field(default_factory=dict)  # task -> the mark after its score
 
     @property
     def difference(self) -> Difference | None:
@@ -57,7 +57,7 @@ class TaskRow:
 def task_table(
     name: str, title: str, headings: Mapping[str, str], rows: Sequence[TaskRow], scale: NumberFormat
 ) -> Table:
-    """The table of the tasks that have `headings`. A row that lacks one of them has no mean."""
+    """Returns a table with a column for each task in `headings`. A row that lacks one of these tasks has no mean."""
     tasks, show = list(headings), fixed(scale.digits - 1)
 
     def task_column(task: str) -> Column:
@@ -69,44 +69,44 @@ def task_table(
         mean = number("mean", "over_tasks.mean", show)
         columns.append(number(mean.title, lambda row: mean.cell(row) + row["_mark_of_mean"]))
     if any(row.difference for row in rows):
-        columns.append(number("Δ mean [95 %]" if len(tasks) > 1 else "Δ [95 %]", "_difference"))
+        columns.append(number("Δ mean (95% CI)" if len(tasks) > 1 else "Δ (95% CI)", "_difference"))
         columns.append(VERDICT)
     ends = [end for row in rows if row.difference for end in row.difference.interval or ()]
-    digits = digits_for(ends, scale.digits - 1)  # one number of them for the whole column
+    digits = digits_for(ends, scale.digits - 1)  # the same decimals for the whole column
     return Table.of(name, title, columns, [_values(row, tasks, digits) for row in rows])
 
 
-def suite_tables(family: ComparisonSet) -> list[Table]:
-    """A table for each model, quantity and suite of tasks. The controls are rows of it."""
+def suite_tables(comparison_set: ComparisonSet) -> list[Table]:
+    """Returns a table for each model, quantity and suite of tasks. A model's controls are rows of its table."""
     tables = []
-    for suite, controls in with_controls(family.suites, family.baseline).items():
+    for suite, controls in with_controls(comparison_set.suites, comparison_set.baseline).items():
         first = next(iter(suite.parts.values()))
         tested = suite if len(suite.tasks) > 1 else first
-        comparisons = [each for each in family.with_derived if each.cohort is tested]
-        of_tasks = [each for each in family.with_derived if each.cohort in suite.parts.values()]
-        rows = _rows(suite, controls, comparisons, family)
+        comparisons = [each for each in comparison_set.with_derived if each.cohort is tested]
+        of_tasks = [each for each in comparison_set.with_derived if each.cohort in suite.parts.values()]
+        rows = _rows(suite, controls, comparisons, comparison_set)
         wording = WORDINGS[suite.quantity]
         where = f"{suite.model} on {suite.heading}" if suite.heading else suite.name
         table = task_table(_name(suite), f"{where}: {wording.title}", _headings(suite), rows, wording.scale)
         notes = [
             *_on_scores(suite, rows),
-            *_on_hollow_results(suite, controls),
-            *_on_cut_items(suite),
-            *_on_differences(comparisons, rows, family),
+            *_on_constant_answers(suite, controls),
+            *_on_truncated_items(suite),
+            *_on_differences(comparisons, rows, comparison_set),
             *_on_missing_runs(rows),
             *_on_controls(controls),
             *(control_notes(of_tasks + comparisons) or _on_pretraining(suite, controls, rows)),
             *no_verdict_notes(comparisons),
             *draw_notes(suite.parts.values()),
         ]
-        if family.unfinished:
-            notes.append(f"The report leaves out {plural(len(family.unfinished), 'failed or unfinished run')}.")
+        if comparison_set.unfinished:
+            notes.append(f"The report excludes {plural(len(comparison_set.unfinished), 'failed or unfinished run')}.")
         tables.append((suite, replace(table, notes=tuple(notes))))
     return _with_unique_names(tables)
 
 
 def _name(suite: Suite) -> str:
-    """The name of its table's files, as in tasks-glue-100, tasks-bits-per-byte, texts or rank-up."""
+    """Returns the file name of the suite's table, as in tasks-glue-100, tasks-bits-per-byte, texts or rank-up."""
     first = next(iter(suite.parts.values()))
     if first.task is None:
         return str(suite.task).replace("_", "-")
@@ -139,9 +139,9 @@ def _row_of(label: str, variant: SuiteVariant, suite: Suite) -> TaskRow:
 
 
 def _rows(
-    suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison], family: ComparisonSet
+    suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison], comparison_set: ComparisonSet
 ) -> list[TaskRow]:
-    """The baseline, the other activations, and then the controls."""
+    """Returns the rows in order: the baseline, the other activations, the controls."""
     usual = {comparison.variant.label: comparison for comparison in comparisons if not comparison.stated}
     baseline, rows = None, []
     for variant in suite.rows:
@@ -156,9 +156,9 @@ def _rows(
     for control in controls:
         (variant,) = control.rows
         row = _row_of(control.model, variant, suite)
-        if len(suite.tasks) == 1:  # the other rows then have its headline score
+        if len(suite.tasks) == 1:  # use the task's headline score, like the other rows
             row = replace(row, results={task: results(variant.parts[task], suite.quantity) for task in suite.tasks})
-        rows.append(replace(row, finding=control_finding(family, suite, control)))
+        rows.append(replace(row, finding=control_finding(comparison_set, suite, control)))
     return rows
 
 
@@ -182,7 +182,7 @@ def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
         tasks = f"{join(headings.values())}, with " if len(headings) > 1 else ""
         sentences.append(f"The mean is over {tasks}{seeds}.")
     if any("subset" in task_marks(run) for run in runs.values()):
-        sentences.append(f"A task with {SUBSET} is a subset of the published set.")
+        sentences.append(f"{SUBSET} marks a task that uses a subset of the published set.")
     if suite.quantity != "score":
         sentences.append(WORDINGS[suite.quantity].definition)
     else:
@@ -196,33 +196,35 @@ def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
         yield f"No mean for {join(lacking)}: no seed has all the tasks."
 
 
-def _on_hollow_results(suite: Suite, controls: Sequence[Suite]) -> list[str]:
+def _on_constant_answers(suite: Suite, controls: Sequence[Suite]) -> list[str]:
     if suite.quantity == "bits_per_byte":
         return []
     return constant_notes(variant for each in (suite, *controls) for variant in each.rows)
 
 
-def _on_cut_items(suite: Suite) -> Iterator[str]:
-    """All runs of a model read a task with one tokenizer and length, so the first stands for all."""
+def _on_truncated_items(suite: Suite) -> Iterator[str]:
+    """Counts the truncated items in each task's first run. All runs of a model share tokenizer and context length."""
     counts = []
     for task, cohort in suite.parts.items():
         summary = cohort.runs[0].summary
         if summary.get("cut_items"):
             counts.append(f"{summary['cut_items']:,} of {summary['items']:,} in {task_title(task)}")
     if counts:
-        yield f"Items that were cut to fit the model's context: {join(counts)}."
+        yield f"Items truncated to the model's context length: {join(counts)}."
 
 
-def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], family: ComparisonSet) -> Iterator[str]:
-    """Says what each row is compared with, and gives the differences of the study's further pairs."""
+def _on_differences(
+    comparisons: Sequence[Comparison], rows: Sequence[TaskRow], comparison_set: ComparisonSet
+) -> Iterator[str]:
+    """Says what each row is compared with, and gives the results of the study's additional planned comparisons."""
     differences = [row.difference for row in rows if row.difference]
     if differences:
-        note = f"Δ is the difference to {rows[0].label}, paired by seed."
+        note = f"Δ is the difference from {rows[0].label}, paired by seed."
         n_tests = max(difference.tests for difference in differences)
         if n_tests > 1:
-            note += f" Intervals are widened to agree with Holm's test of {n_tests} comparisons."
-            if claimed := [_pair(comparison) for comparison in comparisons if family.claim_of(comparison)]:
-                note += f" A claim stated in advance is tested alone: {join(dict.fromkeys(claimed))}."
+            note += f" Confidence intervals are widened to match Holm's correction for {n_tests} comparisons."
+            if claimed := [_pair(comparison) for comparison in comparisons if comparison_set.claim_of(comparison)]:
+                note += f" Pre-registered claims are not corrected: {join(dict.fromkeys(claimed))}."
         yield note
     for comparison in comparisons:
         if comparison.stated and comparison.finding and not comparison.finding.difference.withheld:
@@ -237,7 +239,11 @@ def _pair(comparison: Comparison) -> str:
 
 
 def _on_missing_runs(rows: Sequence[TaskRow]) -> Iterator[str]:
-    """A missing run takes its partner out of Δ. If it was its seed's only run of a task, the whole pair goes."""
+    """Says how many runs or pairs Δ excludes.
+
+    If a run is missing, Δ also excludes its paired run. If the missing run was its pre-training seed's only run of that
+    task, Δ excludes the whole pair.
+    """
     by_label = {row.label: row for row in rows}
     sentences = []
     for row in rows:
@@ -246,11 +252,13 @@ def _on_missing_runs(rows: Sequence[TaskRow]) -> Iterator[str]:
         by_task = (*row.results.values(), *by_label[row.against].results.values())
         n_pairs = len({seed for scores in by_task for seed, _ in scores})
         if n_lost := n_pairs - row.difference.pairs:
-            sentences.append(f"Δ of {row.label} leaves out {n_lost} of {plural(n_pairs, 'pair')}, for lack of a run.")
+            sentences.append(
+                f"Δ of {row.label} excludes {n_lost} of {plural(n_pairs, 'pair')} because of missing runs."
+            )
         elif row.difference.dropped:
-            sentences.append(f"Δ of {row.label} leaves out {plural(row.difference.dropped, 'run')} without a partner.")
+            sentences.append(f"Δ of {row.label} excludes {plural(row.difference.dropped, 'unpaired run')}.")
     if sentences:
-        yield " ".join([*sentences, "The scores keep runs without a partner, so their difference may not equal Δ."])
+        yield " ".join([*sentences, "The scores include unpaired runs, so their difference may not equal Δ."])
 
 
 def _on_pretraining(suite: Suite, controls: Sequence[Suite], rows: Sequence[TaskRow]) -> Iterator[str]:
@@ -262,7 +270,7 @@ def _on_pretraining(suite: Suite, controls: Sequence[Suite], rows: Sequence[Task
         if suite.quantity in BETTER and row.finding.verdict != "worse":
             yield (
                 f"{row.label} is not significantly worse than {row.against}, which is pre-trained for longer. "
-                "So a verdict here is on these tasks, and not on pre-training."
+                "The verdicts here therefore describe these tasks, not the quality of pre-training."
             )
 
 
@@ -274,11 +282,11 @@ def _on_controls(controls: Sequence[Suite]) -> Iterator[str]:
         length = f" after {plural(steps, 'step')}" if steps else ""
         described.append(f"{control.model} ({variant.label}{length})")
     if described:
-        yield f"Controls, each tested alone: {join(described)}."
+        yield f"Controls, each tested without correction: {join(described)}."
 
 
 def _with_unique_names(tables: Sequence[tuple[Suite, Table]]) -> list[Table]:
-    """Adds the model to the names of tables that would share a file, and then the setting."""
+    """Makes the tables' file names unique, by appending the model and, if that is not enough, the setting."""
     names = Counter(table.name for _, table in tables)
     with_model = Counter((table.name, suite.name) for suite, table in tables)
     unique = []

@@ -1,4 +1,4 @@
-"""What each activation cost in the runs, and where its curve crosses the baseline's final loss."""
+"""The tables of training cost: each activation's speed and memory, and when it reaches the baseline's final loss."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -21,37 +21,37 @@ COST = (
     "Speed is the median over runs; memory and time are means. "
     "They were measured during the runs, which may have shared the machine, so they do not show which activation is "
     "faster; actbench bench measures that. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs "
-    "count matrix products alone."
+    "count only matrix multiplications."
 )
 EQUAL_TIME = (
-    "Equal time is the training time of the model's fastest activation. A slower one is then in the middle of its "
-    "schedule, and its validation loss is interpolated. For a verdict at equal time, train with budget.minutes."
+    "Equal time is the training time of the model's fastest activation. A slower activation has not finished its "
+    "schedule by then, and its validation loss is interpolated. For a verdict at equal time, train with budget.minutes."
 )
 NOT_LOGGED = (
-    "No loss logged yet: one run of the pair had none at equal cost, so the pair is left out of that difference."
+    "No loss logged yet: one run of the pair had not logged a loss at equal cost, so that difference excludes the pair."
 )
 AT_MOST = (
-    "At most: some runs never reach that loss, or the baseline had reached it by its first log. The ratio is an upper "
-    "bound."
+    "At most: some runs never reach that loss, or the baseline had already reached it at its first logged step. The "
+    "ratio is an upper bound."
 )
-AT_LEAST = "At least: some runs had reached that loss by their first log. The ratio is a lower bound."
+AT_LEAST = "At least: some runs had already reached that loss at their first logged step. The ratio is a lower bound."
 UNBOUNDED = (
-    "Unbounded: some pairs give only an upper bound of the ratio, and others, which had reached that loss by their "
-    "first log, only a lower one."
+    "Unbounded: some pairs give only an upper bound on the ratio. Others give only a lower bound, because they had "
+    "already reached that loss at their first logged step."
 )
 
 
-def cost_table(family: ComparisonSet) -> Table:
-    """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
+def cost_table(comparison_set: ComparisonSet) -> Table:
+    """Returns a row for each activation and model, with the speed, memory and time of its pre-training runs."""
     rows = []
-    for cohort, comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort).items():
+    for cohort, comparisons in grouped(comparison_set.pretraining, lambda comparison: comparison.cohort).items():
         try:
             seconds, losses = losses_at_equal_time(cohort)
-        except BadInput:  # a damaged log, which the table of speed-ups names
+        except BadInput:  # a damaged log; the table of speed-ups reports it
             seconds, losses = 0.0, {}
         for comparison in comparisons:
             at_equal_time = {"seconds": seconds, "validation_loss": losses.get(comparison.variant)}
-            row = _cost_row(comparison, cohort.find_variant(family.baseline_of(cohort)))
+            row = _cost_row(comparison, cohort.find_variant(comparison_set.baseline_of(cohort)))
             rows.append({**row, "at_equal_time": at_equal_time})
     columns = [
         MODEL,
@@ -59,7 +59,7 @@ def cost_table(family: ComparisonSet) -> Table:
         number("runs", "run_count"),
         number("tokens/s", "tokens_per_second.median", fixed(0)),
         number("peak memory (MB)", "peak_memory_bytes.mean", lambda value: fixed(0)(value / 1e6)),
-        number(f"memory × {family.baseline}", "memory_ratio", fixed(3)),
+        number(f"memory × {comparison_set.baseline}", "memory_ratio", fixed(3)),
         number("FLOPs per token", "flops_per_token", count),
         number("time per run", "seconds.mean", duration),
         number("loss at equal time", "at_equal_time.validation_loss", fixed(LOSS.digits)),
@@ -87,7 +87,7 @@ def _memory(variant: Variant) -> MeanSd:
 
 
 def speedups_of_report(models: Sequence[Cohort], baseline: Baseline) -> Table:
-    """The speed-ups of all models that have the baseline. The table has no rows if there are none."""
+    """Returns the table of speed-ups for all models that have a baseline run. The table may have no rows."""
     speedups: list[Speedup] = []
     unread = []
     for cohort in models:
@@ -95,40 +95,42 @@ def speedups_of_report(models: Sequence[Cohort], baseline: Baseline) -> Table:
             speedups += cohort_speedups(cohort, baseline_in(cohort, baseline))
         except BadInput as error:  # a damaged run removes only its model's rows
             unread.append(f"Left out: {cohort.name}: {error}.")
-    table = speedup_table(speedups, with_intervals=False)  # the report has the differences' corrected ones
+    table = speedup_table(speedups, with_intervals=False)  # the report has corrected intervals elsewhere
     return replace(table, notes=(*table.notes, *unread), detail=True)
 
 
 def speedup_table(
     speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = (), with_intervals: bool = True
 ) -> Table:
-    """A row for each variant and kind of cost. The notes give caveats and list unpaired `runs`."""
+    """Returns a row for each variant and kind of cost. The notes give caveats, and list the unpaired `runs`."""
     baseline = " or ".join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
     loss = "validation loss" if kind == "validation" else "smoothed training loss"
-    difference = number(f"Δ loss to {baseline} at equal cost [95 %]", "_difference")
+    difference = number(f"Δ loss to {baseline} at equal cost (95% CI)", "_difference")
     if not with_intervals:
         difference = number(f"Δ loss to {baseline} at equal cost", "loss_difference.mean", fixed(LOSS.digits, "+"))
     columns = [
         MODEL,
         ACTIVATION,
-        text("spent", show=UNITS.__getitem__),
+        text("cost", "spent", show=UNITS.__getitem__),
         number("pairs", "_pairs"),
         difference,
         number("reach its final loss", lambda row: f"{row['reached']} of {row['pairs']}"),
-        number("crossing ratio [95 %]", "_ratio"),
+        number("crossing ratio (95% CI)", "_ratio"),
     ]
     notes = [
-        f"By {loss}, paired by seed. Equal cost: the most that both runs of a pair spent. Crossing ratio (PolyCom's "
-        f"speed-up): what {baseline} took to reach its final loss and stay there, divided by what the other took; "
-        "above 1 is earlier; geometric mean over seeds. Intervals are not corrected for the number of comparisons.",
-        "A crossing is interpolated between logged losses, before the learning rate's schedule has ended. It does not "
-        "tell how much shorter a training could be, or what saves time. FLOPs count matrix products alone.",
+        f"Based on the {loss}, paired by seed. Equal cost: the highest cost that both runs of a pair reached. "
+        f"Crossing ratio (PolyCom's speed-up): the cost at which {baseline} reaches its final loss and stays there, "
+        "divided by the cost at which the activation does; geometric mean over seeds. Above 1 is faster. Confidence "
+        "intervals are not corrected for multiple comparisons.",
+        "A crossing is interpolated between logged losses, before the learning-rate schedule has ended. It therefore "
+        "does not show how much shorter training could be, or which activation saves time. FLOPs count only matrix "
+        "multiplications.",
         *machine_caveats(dict.fromkeys(speedup.cohort for speedup in speedups)),
         *_left_out(runs, speedups),
         *dict.fromkeys(f"{each.variant.label} has no ratio: {each.withheld}." for each in speedups if each.withheld),
     ]
-    title = f"Crossing of curves: where each reaches {baseline}'s final loss"
-    # Seconds depend on what else ran at the time, so only scripts get them.
+    title = f"Crossing of loss curves: when each activation reaches {baseline}'s final loss"
+    # Wall-clock time depends on the machine's other load, so those rows are only in the CSV and JSON.
     shown = [speedup for speedup in speedups if speedup.spent != "seconds" and not speedup.withheld]
     if with_intervals and any(speedup.difference.pairs < len(speedup.crossings) for speedup in shown):
         notes.append(NOT_LOGGED)

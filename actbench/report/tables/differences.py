@@ -1,4 +1,4 @@
-"""The tables of differences to the baseline: intervals, tests, aggregates over tasks, and the seeds needed."""
+"""The tables of differences from the baseline: confidence intervals, tests, means over tasks and power analysis."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
@@ -43,13 +43,14 @@ from actbench.report.tables.table import Column, Table, estimate, number, text
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
 D_Z = (
-    "d_z: the mean difference in standard deviations of the paired differences, with Hedges' correction. "
-    "p: paired t-test; permutation p: sign-flip test of the mean, in brackets the smallest p that these pairs allow."
+    "d_z: the mean difference divided by the standard deviation of the paired differences, with Hedges' correction. p: "
+    "paired t-test. Permutation p: sign-flip test of the mean; in brackets, the smallest p that is possible with these "
+    "pairs."
 )
 HOLM = (
-    "Holm: corrected for the number of comparisons in brackets. The 95 % interval of Δ is widened so that it excludes "
-    "zero exactly if that p is at most 0.05; all of them together may cover less than 95 %. The other intervals are "
-    "not widened."
+    "Holm: p after Holm's correction, with the number of comparisons in brackets. The 95% confidence interval of Δ is "
+    "widened so that it excludes zero exactly when this p is at most 0.05. The joint coverage of these intervals may "
+    "be below 95%. The other intervals are not widened."
 )
 NOT_FOUND = "no model has finished runs of both, or the tables above compare them"
 BOOTSTRAP = "Δ has a t-interval. With 6 pairs or more, a studentised bootstrap interval is given too."
@@ -59,79 +60,93 @@ ONE_PRETRAINING = (
 )
 OVER_TASKS = (
     "IQM: interquartile mean of all scores. P: the probability that a run beats a baseline run with another seed on "
-    "a random task. These intervals are not corrected. The table of scores by task has the test of the mean."
+    "a random task. These intervals are not corrected. The table of scores by task has the significance test for the "
+    "mean."
 )
 
 
-def result_tables(family: ComparisonSet, difference: float | None = None, power: float = 0.8) -> list[Table]:
-    """All non-empty result tables, each followed by its details. `difference` and `power` go to `seeds_table`."""
+def result_tables(comparison_set: ComparisonSet, difference: float | None = None, power: float = 0.8) -> list[Table]:
+    """Returns all non-empty result tables, each followed by its details. For the arguments, see `seeds_table`."""
     tables = []
-    for _, of_kind in tables_by_kind(family, difference, power):
+    for _, of_kind in tables_by_kind(comparison_set, difference, power):
         tables += of_kind
-    tables += [stated_differences(family), *suite_tables(family), further_differences(family)]
+    tables += [stated_differences(comparison_set), *suite_tables(comparison_set), further_differences(comparison_set)]
     return [table for table in tables if table.rows]
 
 
 def tables_by_kind(
-    family: ComparisonSet, difference: float | None = None, power: float = 0.8
+    comparison_set: ComparisonSet, difference: float | None = None, power: float = 0.8
 ) -> Iterator[tuple[Sequence[Comparison], list[Table]]]:
     """Yields the comparisons and tables of each kind of result, pre-training first. Tables may have no rows."""
-    of_finetuning = [one_pretraining_table(family), grid_table(family), tasks_table(family)]
+    of_finetuning = [one_pretraining_table(comparison_set), grid_table(comparison_set), tasks_table(comparison_set)]
     for comparisons, results, others in (
-        (family.pretraining, score_tables.pretraining_table(family), [score_tables.validation_sets_table(family)]),
-        (family.finetuning, score_tables.finetuning_table(family), of_finetuning),
-        (family.transfer, score_tables.transfer_table(family), []),
-        (family.evaluation, score_tables.evaluation_table(family), []),
-        (family.zero_shot, score_tables.zero_shot_table(family), [tasks_table(family, zero_shot=True)]),
+        (
+            comparison_set.pretraining,
+            score_tables.pretraining_table(comparison_set),
+            [score_tables.validation_sets_table(comparison_set)],
+        ),
+        (comparison_set.finetuning, score_tables.finetuning_table(comparison_set), of_finetuning),
+        (comparison_set.transfer, score_tables.transfer_table(comparison_set), []),
+        (comparison_set.evaluation, score_tables.evaluation_table(comparison_set), []),
+        (
+            comparison_set.zero_shot,
+            score_tables.zero_shot_table(comparison_set),
+            [tasks_table(comparison_set, zero_shot=True)],
+        ),
     ):
-        differences = differences_table(family, comparisons, results)
+        differences = differences_table(comparison_set, comparisons, results)
         yield comparisons, [results, differences, seeds_table(comparisons, difference, power), *others]
 
 
-def differences_table(family: ComparisonSet, comparisons: Sequence[Comparison], results: Table) -> Table:
-    """A row for each paired difference to the baseline; it is named after the table of these `results`."""
+def differences_table(comparison_set: ComparisonSet, comparisons: Sequence[Comparison], results: Table) -> Table:
+    """Returns a row for each paired difference from the baseline. The table's name and title follow `results`."""
     columns = _name_columns(comparisons)
     result = {"pretraining": "validation loss", "evaluation": "loss"}.get(results.name, "score")
     better = ", in points; above zero is better" if result == "score" else "; below zero is better"
-    title = f"{results.title.partition(':')[0]}: paired difference of {result} to {family.baseline}{better}"
+    title = f"{results.title.partition(':')[0]}: paired difference of {result} to {comparison_set.baseline}{better}"
     compared = [comparison for comparison in comparisons if comparison.difference]
     return _differences(f"{results.name}-differences", title, columns, map(_difference_row, compared), compared)
 
 
-def stated_differences(family: ComparisonSet) -> Table:
-    """A row for each model, task and text of the comparisons that a study states, or a row saying why not."""
+def stated_differences(comparison_set: ComparisonSet) -> Table:
+    """Returns a row for each planned comparison on each model, task and corpus.
+
+    A planned comparison that could not be made gets a row that says why.
+    """
     rows: list[dict[str, object]] = []
     compared: list[Comparison] = []
-    for stated, comparisons in family.stated:
+    for stated, comparisons in comparison_set.stated:
         compared += comparisons
         rows += map(_difference_row, comparisons)
         if not comparisons:
             pair = pair_of(stated.activation, stated.against)
             rows.append({**stated.model_dump(), "difference": None, **pair, "_pairs": NOT_FOUND})
-    title = "Stated comparisons: paired differences; below zero is better for a loss (nats), above for a score (points)"
-    columns = [text("model"), text("of", "_of"), text("difference", "_pair")]
+    title = (
+        "Planned comparisons: paired differences; below zero is better for a loss (nats), above for a score (points)"
+    )
+    columns = [text("model"), text("result", "_of"), text("difference", "_pair")]
     return _differences("stated-differences", title, columns, rows, compared)
 
 
-def further_differences(family: ComparisonSet) -> Table:
-    """A row for each pair's difference in the mean loss over texts, bits per byte, and the analyses."""
+def further_differences(comparison_set: ComparisonSet) -> Table:
+    """Returns the paired differences in the other metrics: mean loss over corpora, bits per byte, and the analyses."""
     rows = []
-    for comparison in family.further:
+    for comparison in comparison_set.further:
         cohort, finding = comparison.cohort, comparison.finding
         if finding:
             pair = pair_of(finding.question.variant, finding.question.against)
             rows.append({"measure": cohort.quantity, **_difference_row(comparison), **pair})
             rows[-1]["_of"] = measured(cohort.quantity, cohort.subject)
-    names = [MODEL, text("of", "_of"), text("difference", "_pair")]
-    tests = [number("Δ [95 %]", "_change"), number("p, Holm (of)", "_holm"), VERDICT]
-    notes = [HOLM, *control_notes(family.further), *no_verdict_notes(family.further)]
-    title = "Further measures: paired differences"
+    names = [MODEL, text("result", "_of"), text("difference", "_pair")]
+    tests = [number("Δ (95% CI)", "_change"), number("p, Holm (tests)", "_holm"), VERDICT]
+    notes = [HOLM, *control_notes(comparison_set.further), *no_verdict_notes(comparison_set.further)]
+    title = "Other metrics: paired differences"
     return Table.of("further-differences", title, names + tests, rows, notes, detail=True)
 
 
-def one_pretraining_table(family: ComparisonSet) -> Table:
-    """A row for each comparison on a task, and each mean over tasks, of models with a single pre-training seed."""
-    comparisons = compare_finetuning_seeds(family)
+def one_pretraining_table(comparison_set: ComparisonSet) -> Table:
+    """Returns a row for each task and mean over tasks, for models that have only one pre-training seed."""
+    comparisons = compare_finetuning_seeds(comparison_set)
     tuned = [comparison for comparison in comparisons if comparison.cohort.measure == "finetune"]
     means = aggregates.over_tasks([comparison for comparison in tuned if not comparison.stated], aggregate=dict)
     baselines = {mean.model: mean.label for mean in means if mean.baseline is None}
@@ -164,7 +179,7 @@ def one_pretraining_table(family: ComparisonSet) -> Table:
         text("against"),
         number("fine-tuning seeds", "score_percent.finetuning_seeds"),
         MARKED_SCORE,
-        estimate("Δ [95 %]", "difference", "mean", SCORE.digits, "+"),
+        estimate("Δ (95% CI)", "difference", "mean", SCORE.digits, "+"),
         text("pairs", "_pairs"),
     ]
     title = "One pre-trained model each: score in percent, mean ± sd over fine-tuning seeds; higher is better"
@@ -173,9 +188,9 @@ def one_pretraining_table(family: ComparisonSet) -> Table:
     return Table.of("one-pretraining", title, columns, rows, notes)
 
 
-def tasks_table(family: ComparisonSet, *, zero_shot: bool = False) -> Table:
-    """A row for each activation and suite with several tasks: interquartile mean, P of improvement, mean."""
-    comparisons = family.zero_shot if zero_shot else family.finetuning
+def tasks_table(comparison_set: ComparisonSet, *, zero_shot: bool = False) -> Table:
+    """Returns a row for each activation and suite of tasks: mean, interquartile mean and probability of improvement."""
+    comparisons = comparison_set.zero_shot if zero_shot else comparison_set.finetuning
     variants = aggregates.over_tasks(comparisons)
     rows = []
     for variant in variants:
@@ -205,9 +220,11 @@ def tasks_table(family: ComparisonSet, *, zero_shot: bool = False) -> Table:
         number("tasks", lambda row: len(row["tasks"])),
         number("seeds", "mean.seeds"),
         number("mean", show=MEAN_SCORE.show),
-        estimate("IQM [95 %]", "interquartile_mean", "value", SCORE.digits),
-        estimate(f"Δ IQM to {family.baseline} [95 %]", "interquartile_difference", "value", SCORE.digits, "+"),
-        estimate(f"P(better than {family.baseline}) [95 %]", "probability_of_improvement", "value", 2),
+        estimate("IQM (95% CI)", "interquartile_mean", "value", SCORE.digits),
+        estimate(
+            f"Δ IQM to {comparison_set.baseline} (95% CI)", "interquartile_difference", "value", SCORE.digits, "+"
+        ),
+        estimate(f"P(better than {comparison_set.baseline}) (95% CI)", "probability_of_improvement", "value", 2),
     ]
     name, title = "zero-shot-over-tasks", "Zero-shot over all tasks: headline scores in percent; higher is better"
     notes = [OVER_TASKS]
@@ -215,17 +232,17 @@ def tasks_table(family: ComparisonSet, *, zero_shot: bool = False) -> Table:
         name, title = "over-tasks", "Fine-tuning over all tasks: one number per task, in percent; higher is better"
         notes = [f"{note} Mean ± sd over pre-training seeds." for note in _task_notes(comparisons, variants)] + notes
     if constant := sorted({each.variant.label for each in comparisons if constant_mark(each.variant)}):
-        notes.append(f"With {join(constant)}, one run or more gives every example of a task the same answer.")
+        notes.append(f"With {join(constant)}, at least one run predicts the same answer for every example of a task.")
     if any(len(variant.seeds) < ENOUGH_PAIRS for variant in variants):
         notes.append(f"Bootstrap intervals over fewer than {ENOUGH_PAIRS} seeds are too narrow, and are not given.")
     return Table.of(name, title, columns, rows, [*notes, *_missing(comparisons, variants)], detail=True)
 
 
 def seeds_table(comparisons: Sequence[Comparison], difference: float | None, power: float) -> Table:
-    """For each comparison of one kind, the smallest detectable difference and the seeds that a difference needs.
+    """Returns the power analysis of each comparison: the minimum detectable difference, and the seeds needed.
 
-    `difference` is the one to detect; None means the measured one. Comparisons without a standard deviation are left
-    out; one of fewer than MIN_PAIRS_TO_PLAN pairs has no number of seeds.
+    `difference` is the effect size to detect; None means the measured difference. Comparisons without a standard
+    deviation are left out. With fewer than MIN_PAIRS_TO_PLAN pairs, the number of seeds is not estimated.
     """
     rows = []
     for comparison in comparisons:
@@ -248,7 +265,7 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
         show = fixed(digits_for(detectable.values(), scale.digits))
         return f"{show(detectable['difference'])} [{show(detectable['low'])} to {show(detectable['high'])}]"
 
-    target_name = "the measured one" if difference is None else f"{difference:g}"
+    target_name = "the measured Δ" if difference is None else f"{difference:g}"
     columns = [
         *_name_columns(comparisons),
         number("pairs"),
@@ -257,22 +274,24 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
         number(f"seeds for {target_name}", "seeds_needed", _format_seeds),
     ]
     notes = [
-        f"Minimum detectable: the true difference that these seeds detect in {100 * power:g} % of studies. It and the "
-        "number of seeds are for the paired t-test at 5 %, before correction for many comparisons. Brackets follow "
-        f"from the 95 % interval of the sd. A conclusion needs at least {ENOUGH_PAIRS} seeds, and an estimate of the "
-        f"seeds needed at least {MIN_PAIRS_TO_PLAN} pairs.",
-        "These numbers plan a new study on new seeds. Adding seeds to these and testing again gives false verdicts "
-        "more often than 5 % of the time, and so does repeating a study until it has a verdict.",
+        f"Minimum detectable: the true difference that this number of seeds detects with {100 * power:g}% power. This "
+        "and the seeds needed assume a paired t-test at the 5% level, without correction for multiple comparisons. "
+        "The ranges in brackets follow from the 95% confidence interval of the sd. A verdict needs at least "
+        f"{ENOUGH_PAIRS} seeds, and an estimate of the seeds needed at least {MIN_PAIRS_TO_PLAN} pairs.",
+        "Use these numbers to plan a new study on new seeds. Adding seeds to this study and testing again raises the "
+        "false-positive rate above 5%, and so does repeating a study until it has a verdict.",
     ]
     if difference is None:
-        notes.append("The measured difference is itself uncertain: it is better to name one that would matter.")
-    title = f"How many seeds it takes to see a difference, in {scale.unit}"
+        notes.append(
+            "The measured difference is itself uncertain. It is better to plan for a difference that would matter."
+        )
+    title = f"Power analysis: seeds needed to detect a difference, in {scale.unit}"
     name = f"{comparisons[0].cohort.measure}-seeds" if comparisons else ""
     return Table.of(name, title, columns, rows, notes, detail=True)
 
 
 def _format_seeds(needed: Mapping[str, int | None]) -> str:
-    """Formats the seeds needed with their 95 % interval, as in "34 [14 to 262]". None means above MAX_SEEDS."""
+    """Formats the seeds needed with their 95% CI, as in "34 [14 to 262]". None means more than MAX_SEEDS."""
 
     def show(seeds: int | None) -> str:
         return f"> {MAX_SEEDS:,}" if seeds is None else f"{seeds:,}"
@@ -283,12 +302,12 @@ def _format_seeds(needed: Mapping[str, int | None]) -> str:
 
 
 def _name_columns(comparisons: Sequence[Comparison]) -> list[Column]:
-    """The columns that identify comparisons of one kind."""
+    """Returns the leading columns that identify a comparison: model, task or corpus, and activation."""
     columns = [MODEL]
     if any(comparison.cohort.task is not None for comparison in comparisons):
         columns.append(TASK)
     if any(comparison.cohort.text is not None for comparison in comparisons):
-        columns.append(text("text", "_text"))
+        columns.append(text("corpus", "_text"))
     return [*columns, PAIR]
 
 
@@ -301,7 +320,7 @@ def _format_pairs(difference: Difference, caution: str) -> str:
 
 
 def _difference_row(comparison: Comparison) -> dict[str, object]:
-    """The row of a comparison that has a partner."""
+    """Returns the row of a comparison that has a difference."""
     assert comparison.finding is not None
     difference = comparison.finding.difference
     digits = WORDINGS[comparison.cohort.quantity].scale.digits
@@ -320,44 +339,44 @@ def _difference_row(comparison: Comparison) -> dict[str, object]:
 
 
 def _constant_mark(comparison: Comparison) -> str:
-    """The mark of a difference of scores that a constant answer on either side has a part in."""
+    """Returns the dagger if a run on either side of a score difference predicts a constant answer, else ""."""
     if comparison.cohort.quantity != "score":
         return ""
     return max(constant_mark(variant) for variant in (comparison.variant, comparison.partner) if variant)
 
 
 def _subject(comparison: Comparison) -> str | None:
-    """The task or the text; None for pre-training."""
+    """Returns the name of the task or the evaluation corpus; None for pre-training."""
     return task_name(comparison) if comparison.cohort.task else comparison.cohort.text_label or None
 
 
 def _differences(
     name: str, title: str, names: Sequence[Column], rows: Iterable[Mapping[str, object]], compared: Sequence[Comparison]
 ) -> Table:
-    """A table of differences; its notes say how many runs have no partner."""
+    """Returns a table of differences. A note says how many unpaired runs were excluded."""
     differences = [comparison.difference for comparison in compared if comparison.difference]
-    columns = [*names, number("Δ [95 %]", "_change")]
+    columns = [*names, number("Δ (95% CI)", "_change")]
     notes = [HOLM, D_Z]
     if any(difference.bootstrap_interval_95 for difference in differences):
-        columns.append(number("bootstrap [95 %]", "_bootstrap"))
+        columns.append(number("bootstrap (95% CI)", "_bootstrap"))
         notes.append(BOOTSTRAP)
     columns += [
-        estimate("d_z [95 %]", "difference", "d_z", 2, "+", interval="d_z_interval_95"),
+        estimate("d_z (95% CI)", "difference", "d_z", 2, "+", interval="d_z_interval_95"),
         number("p", "difference.p_value", p_value),
-        number("p, Holm (of)", "_holm"),
-        number("permutation p (least)", "_permutation"),
+        number("p, Holm (tests)", "_holm"),
+        number("permutation p (min)", "_permutation"),
         text("pairs", "_pairs"),
     ]
     if any(map(_constant_mark, compared)):
         notes.append(ON_CONSTANT)
     dropped = sum(difference.dropped for difference in differences)
     if dropped:
-        notes.append(f"{plural(dropped, 'run')} without a partner of the same seed left out of a difference.")
+        notes.append(f"The differences exclude {plural(dropped, 'run')} without a paired run of the same seed.")
     return Table.of(name, title, columns, rows, notes, detail=True)
 
 
 def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:
-    """For every model, its tasks and the score that represents each task."""
+    """Returns a note for each model that lists its tasks and says which score represents each task."""
     notes = []
     of_suite = aggregates.by_suite(comparisons)
     for model in dict.fromkeys(variant.model for variant in variants):
@@ -374,4 +393,4 @@ def _missing(comparisons: Sequence[Comparison], variants: Sequence[aggregates.Ta
     missing = {(model, comparison.variant.label) for model in models for comparison in of_suite[model]}
     missing -= {(variant.model, variant.label) for variant in variants}
     names = ", ".join(f"{model} {label}" for model, label in sorted(missing))
-    return [f"Left out, without a seed that was run on all tasks: {names}."] if missing else []
+    return [f"Left out, because no seed was run on all tasks: {names}."] if missing else []

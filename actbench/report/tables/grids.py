@@ -15,9 +15,9 @@ from actbench.store import Run
 
 
 def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compared: Sequence[Cohort]) -> Table:
-    """A row for each grid over recipe `keys`, which lists its finished or diverged tuning runs, the best first.
+    """Returns a row for each grid search over recipe `keys`: its finished or diverged tuning runs, the best first.
 
-    The runs that are `compared` tell which values were used, since those may lie between the grid's.
+    The values that were finally used are read from the `compared` runs, because they may lie between grid points.
     """
     by_best = _by_best(grids)
     rows = []
@@ -38,12 +38,12 @@ def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compa
     notes = ["The best comes first. These runs use a separate seed and are not part of any comparison."]
     notes += edge_notes(grids, keys)
     tried = text(f"{' '.join(keys)}: validation loss", "_points")
-    title = f"Values of {', '.join(keys)} tried for each activation, and the loss on held-out text"
+    title = f"Values of {', '.join(keys)} tried for each activation, and their validation loss"
     return Table.of("tried", title, [MODEL, ACTIVATION, text("used"), tried], rows, notes, detail=True)
 
 
 def edge_notes(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> list[str]:
-    """A sentence for each key whose best value, for some activation, is the lowest or the highest that was tried."""
+    """Returns a note for each key whose best value, for some activation, is the lowest or the highest in the grid."""
     by_best = _by_best(grids)
     notes = []
     for key in keys:
@@ -59,14 +59,19 @@ def edge_notes(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> list[str]
     return notes
 
 
+def recipes_with_tuned_rate(grids: Sequence[Sequence[Run]]) -> set[str]:
+    """Returns the names of the recipes for which a grid search tried more than one peak learning rate."""
+    return {grid[0].recipe.name for grid in grids if len({run.recipe.optimizer.lr for run in grid}) > 1}
+
+
 def _by_best(grids: Sequence[Sequence[Run]]) -> dict[Run, list[Run]]:
-    """Each grid's runs from the best to the worst, by the best."""
+    """Maps each grid's best run to all runs of that grid, sorted from the best to the worst."""
     ranked = [sorted(runs, key=lambda run: (_loss(run) is None, _loss(run))) for runs in grids]
     return {runs[0]: runs for runs in ranked}
 
 
 def _values_used(tuned: Cohort, compared: Sequence[Cohort], keys: Sequence[str]) -> dict[str, str]:
-    """The values that each activation was then trained with, by its label."""
+    """Maps each activation's label to the values that it was trained with after tuning."""
     for cohort in compared:
         if setup(cohort.runs[0], keys) == setup(tuned.runs[0], keys):
             return {variant.label: _values(variant.first, keys) for variant in cohort.variants}
@@ -78,7 +83,7 @@ def _values(run: Run, keys: Sequence[str]) -> str:
 
 
 def _loss(run: Run) -> float | None:
-    """None for a run that diverged."""
+    """Returns the run's validation loss, or None if it diverged."""
     return run.summary["validation_loss"] if run.manifest else None
 
 
@@ -94,16 +99,16 @@ def _describe(run: Run, keys: Sequence[str]) -> str:
 
 
 def _best_is_at_edge(runs: Sequence[Run], key: str) -> bool:
-    """Whether the first run has the lowest or the highest of several numbers."""
+    """Whether the best run, which comes first, has the lowest or the highest of several numeric values of `key`."""
     values = [value_at(run.info["recipe"], key) for run in runs]
     numbers = {value for value in values if isinstance(value, int | float)}
     return len(numbers) > 1 and values[0] in (min(numbers), max(numbers))
 
 
-def grid_table(family: ComparisonSet) -> Table:
-    """A row for each activation, model and task with a grid of settings: how many points, the best, and its score."""
+def grid_table(comparison_set: ComparisonSet) -> Table:
+    """Returns a row for each fine-tuning grid search: the number of points, the best settings, and their score."""
     rows = []
-    for comparison in family.finetuning:
+    for comparison in comparison_set.finetuning:
         choices = comparison.variant.choices
         if not choices:
             continue
@@ -121,12 +126,14 @@ def grid_table(family: ComparisonSet) -> Table:
             }
         )
     title, notes = "Fine-tuning: settings given to each activation and mode", ["Nothing was chosen among them."]
-    if family.searched:
+    if comparison_set.searched:
         title = "Fine-tuning: settings chosen on the selection set"
         notes = [
-            f"Chosen: {', '.join(family.chosen)}. For each pre-trained model and task the point with the best mean "
-            "score over seeds on the selection set, a part of the training set. A single point was given, not chosen.",
-            "Only the points with the most fine-tuning seeds compete: one with fewer may be unfinished or diverged.",
+            f"Chosen: {', '.join(comparison_set.chosen)}. For each pre-trained model and task, the grid point with "
+            "the best mean score over seeds on the selection set is used. The selection set is held out from the "
+            "training set. Where there is a single point, no search took place.",
+            "Only the points with the most fine-tuning seeds compete, because the others may be unfinished or have "
+            "diverged.",
             "Test scores were not used to choose. All other tables show only the chosen points; "
             "actbench runs test without --grid compares all.",
         ]

@@ -1,4 +1,4 @@
-"""A table as LaTeX floats that fit a page, in one column or in two, with the papers' spellings."""
+"""Renders a table as LaTeX floats that fit a one-column or two-column page, with the papers' spellings."""
 
 import math
 import re
@@ -13,11 +13,11 @@ from actbench.report.numbers import NOTHING, Bold
 from actbench.report.spelling import spelled
 from actbench.report.tables.layout import Cells, Panel, Row, headed_once, panels
 
-# In type of 8 points: the characters in a line of 4.8 inches and in a column of 3.25, and the lines of a short page.
+# At 8 pt: the characters in a line of 4.8 inches and in a column of 3.25 inches, and the lines on a short page.
 PAGE_WIDTH, COLUMN_WIDTH, PAGE_LINES = 86, 54, 46
-TEXT_WIDTH = 110  # of 6 inches: many columns of words would wrap too often in fewer
+TEXT_WIDTH = 110  # 6 inches, for tables with many columns of text, which would wrap too often at PAGE_WIDTH
 MAX_GROUPED = 11  # columns side by side in a table whose columns are in groups
-# The signs that our own tables use. pylatexenc knows the others.
+# The special characters that our own tables use. pylatexenc converts all others.
 ESCAPES = {
     "\\": r"\textbackslash{}",
     **{character: f"\\{character}" for character in "{}$&#%_"},
@@ -39,16 +39,16 @@ ESCAPES = {
     "\N{REPLACEMENT CHARACTER}": "?",
 }
 NEEDS_T1 = re.compile(r"\\(guil\w+|quote\w+base|k|DH|TH|DJ|NG|dh|th|dj|ng)\b")  # LaTeX's default encoding lacks these
-DOES_NOT_COMPILE = "ɛΐϒ♭♮♯⊏⊐⟿"  # as pylatexenc writes them
+DOES_NOT_COMPILE = "ɛΐϒ♭♮♯⊏⊐⟿"  # pylatexenc's LaTeX for these characters fails
 PACKAGES = r"% \usepackage{booktabs,graphicx}"
-# Letters differ in width and so do pages, so a tabular that is still too wide is scaled down. That takes graphicx; a
-# document without it gets the tabular as it is.
+# The widths above are estimates, so a tabular that is still too wide is scaled down. Scaling needs graphicx. In a
+# document without it, the tabular keeps its size.
 STYLE = (r"\centering\footnotesize\setlength{\tabcolsep}{4pt}", r"\providecommand{\resizebox}[3]{#3}")
 SHRINK = r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%"
 
 
 class Block(NamedTuple):
-    """Lines of LaTeX that stay on one page, and how many printed lines they take."""
+    """Lines of LaTeX that must stay on one page, and their height in printed lines."""
 
     source: list[str]
     height: int
@@ -74,7 +74,10 @@ def grouped_table(
     rows: Sequence[Cells],
     notes: Sequence[str],
 ) -> str:
-    """As `latex_table`, for columns in groups, each given by its heading and its size. The first names the rows."""
+    """Like `latex_table`, but for grouped columns.
+
+    `groups` gives each group's heading and number of columns. The first group is the column of row labels.
+    """
     _, *others = groups
     side_by_side: list[list[tuple[str, range]]] = []
     start = 1
@@ -100,7 +103,7 @@ def grouped_table(
 
 
 def _with_caption(name: str, title: str, blocks: list[Block], notes: Sequence[str], *, is_wide: bool) -> str:
-    environment = "table*" if is_wide else "table"  # the same in a document of one column
+    environment = "table*" if is_wide else "table"  # these are equivalent in a one-column document
     for note in notes:
         height = math.ceil(len(note) / (PAGE_WIDTH if is_wide else COLUMN_WIDTH))
         blocks.append(Block([rf"\par\smallskip\raggedright {latex(spelled(note))}"], height))
@@ -121,17 +124,17 @@ def latex(text: str) -> str:
     """Escapes text for LaTeX and puts it on one line."""
     text = unicodedata.normalize("NFC", strip_control_chars(" ".join(text.split())))
     text = re.sub(r'(?<![^\s(\[])"', "``", text)  # an opening quotation mark
-    escaped = "-{}-".join("".join(map(_escaped, part)) for part in text.split("--"))  # LaTeX would set a dash
+    escaped = "-{}-".join("".join(map(_escaped, part)) for part in text.split("--"))  # LaTeX would turn -- into a dash
     return re.sub(r"(?<![\w-])d\\_z(?![\w\\])", "$d_z$", escaped)  # the effect size
 
 
 def _escaped(character: str) -> str:
-    """A character that the document cannot set, for want of a package or a font, is shown by its code point."""
+    """Returns the LaTeX for a character. If the document lacks the package or font, its code point is printed."""
     if character.isascii() or character in ESCAPES:
         return ESCAPES.get(character, character)
     code_point = f"[U+{ord(character):04X}]"
     code = unicode_to_latex(character, unknown_char_policy="keep", unknown_char_warning=False)
-    if not code.isascii() or character in DOES_NOT_COMPILE:  # XeLaTeX and LuaLaTeX read it as it is
+    if not code.isascii() or character in DOES_NOT_COMPILE:  # XeLaTeX and LuaLaTeX accept it unescaped
         return rf"{{\ifdefined\Umathchar {character}\else{code_point}\fi}}"
     if NEEDS_T1.search(code):
         return rf"{{\fontencoding{{T1}}\selectfont {code}}}"
@@ -151,7 +154,7 @@ def _rows_by_page(panel: Panel) -> Iterator[list[Row]]:
 
 
 def _floats(blocks: Iterable[Block]) -> Iterator[list[str]]:
-    """Yields the source of as many blocks as fit a page."""
+    """Packs the blocks into floats of at most one page, and yields the source of each."""
     source: list[str] = []
     height = 0
     for block in blocks:
@@ -195,5 +198,5 @@ def _line(cells: Cells) -> str:
 def _cell(text: str) -> str:
     if isinstance(text, Bold):
         return rf"\textbf{{{latex(text)}}}"
-    # A bracket or star after a line's end would be read as that command's option.
+    # LaTeX would read a bracket or star at the start of a row as an option of the preceding \\.
     return "{" + latex(text) + "}" if text.startswith(("[", "*")) else latex(text)

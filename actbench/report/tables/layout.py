@@ -1,8 +1,10 @@
-"""Fits a table into a width without losing a character of it, for the terminal and for LaTeX.
+"""Fits a table into a given width without dropping any characters, for the terminal and for LaTeX.
 
-If a table is too wide, long leading columns, which name a row, become a heading above the rows that share them. Then
-its cells wrap between words, text before numbers. Columns that still do not fit follow in panels beneath.
-rich's tables would fold names and numbers instead, and take a hundred times as long.
+A table that is too wide is narrowed in three steps. First, long leading columns, which identify a row, become a heading
+above the rows that share them. Next, cells wrap between words, text before numbers. Finally, columns that still do not
+fit move to further panels below.
+
+We do not use rich's tables, because they break names and numbers across lines and are a hundred times slower.
 """
 
 import re
@@ -17,9 +19,9 @@ from actbench.errors import strip_control_chars
 
 GAP = "  "  # between columns
 INDENT = "  "  # of rows beneath a heading
-NARROW = 13  # characters, as in "too few seeds": text gets narrower only when the numbers have been wrapped too
-# What is read as one word: "[−0.03, −0.01]", "< 0.001", "± 0.004" and "12.3 M".
-UNBROKEN = re.compile(r"\[[^\[\]]{1,30}\]|[<>±] \d|\d (?:%|M|B|[KMG]iB|[mµ]?s|min|h|d)(?!\w)")
+NARROW = 13  # characters, as in "too few seeds". Text columns get narrower than this only after numbers have wrapped
+# Never broken across lines: "[−0.03, −0.01]", "(95% CI)", "< 0.001", "± 0.004" and "12.3 M".
+UNBROKEN = re.compile(r"\[[^\[\]]{1,30}\]|\(95% CI\)|[<>±] \d|\d (?:%|M|B|[KMG]iB|[mµ]?s|min|h|d)(?!\w)")
 NO_BREAK = "\N{NO-BREAK SPACE}"
 
 Cells = Sequence[str]
@@ -34,7 +36,7 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True)
 class Panel:
-    """Some of a table's columns, side by side. The `head` has their titles."""
+    """Some of a table's columns, side by side. `head` is the row of their titles."""
 
     widths: list[int]
     numeric: list[bool]
@@ -43,17 +45,17 @@ class Panel:
 
     @property
     def indent(self) -> str:
-        """What sets the rows off from their headings, if they have any."""
+        """The indentation of the rows, which is empty unless they have headings."""
         return INDENT if self.head.heading else ""
 
     @property
     def width(self) -> int:
-        """The characters in its longest line."""
+        """The length of the panel's longest line, in characters."""
         headings = [len(line) for row in (self.head, *self.rows) for line in row.heading]
         return max([len(self.indent) + _total(self.widths), *headings])
 
     def height(self, rows: Sequence[Row]) -> int:
-        """The lines that these of its rows take, with the head, a rule and an empty line."""
+        """Returns the number of lines that `rows` take, including the head, a rule and an empty line."""
         return 2 + sum(len(row.heading) + len(row.lines) for row in headed_once([self.head, *rows]))
 
 
@@ -81,7 +83,7 @@ def panels(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[
 
 
 def aligned(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[bool] = ()) -> Iterator[str]:
-    """The lines of a table for a terminal of this width, `numeric` columns aligned right."""
+    """Yields the lines of a table for a terminal of this width. `numeric` columns are right-aligned."""
     for number, panel in enumerate(panels(headers, rows, width, numeric)):
         if number:
             yield ""
@@ -97,7 +99,7 @@ def aligned(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence
 
 
 def bullets(sentences: Iterable[str], width: int) -> Iterator[str]:
-    """The lines of a list, as beneath a table."""
+    """Yields the lines of a bulleted list, such as the notes beneath a table."""
     for sentence in sentences:
         yield from wrapped(f"- {strip_control_chars(' '.join(sentence.split()))}", width, INDENT)
 
@@ -124,18 +126,18 @@ class _Column:
 
     @cached_property
     def narrow(self) -> int:
-        """The least width at which it reads well: its title and its text may wrap, but no number."""
+        """The smallest comfortable width: the title and text cells may wrap, but numbers do not."""
         longest = max(map(len, self.cells), default=0)
         return max(self.narrowest, longest if self.numeric else min(longest, NARROW))
 
     @property
     def tight(self) -> int:
-        """The width at which a number's interval wraps too."""
+        """Like `narrow`, but a number's confidence interval may also wrap onto its own line."""
         return self.narrowest if self.numeric else self.narrow
 
     @cached_property
     def narrowest(self) -> int:
-        """The width of its longest word. A word that no line can hold is folded anyway, and asks for half a line."""
+        """The width of the longest word. A word wider than the table must be split, and counts as half a line."""
         lengths: set[int] = set()
         for text in {self.title, *self.cells}:
             lengths.update(map(len, _with_unbroken_numbers(text).split(" ")))
@@ -144,7 +146,7 @@ class _Column:
 
 
 def _count_names(columns: Sequence[_Column]) -> int:
-    """The number of leading columns that it takes to tell the rows apart. Every panel repeats them."""
+    """Returns the number of leading columns that are needed to identify a row. Every panel repeats them."""
     for count in range(1, len(columns)):
         names = list(zip(*(column.cells for column in columns[:count]), strict=True))
         if columns[count].numeric or len(set(names)) == len(names):
@@ -153,13 +155,16 @@ def _count_names(columns: Sequence[_Column]) -> int:
 
 
 def _count_lifted(names: Sequence[_Column], others: Sequence[_Column], width: int) -> int:
-    """The number of `names` that become a heading: none if there is room, or else until the rest is short."""
+    """Returns how many of the `names` columns move into a heading above the rows.
+
+    None move if the table fits. Otherwise, columns move from the left until the remaining ones are narrow.
+    """
     widths = [column.widest for column in names]
     if _total([*widths, *(column.narrow for column in others)]) <= width:
         return 0
     is_all_text = not any(column.numeric for column in others)
     if is_all_text and _total([column.narrow for column in (*names, *others)]) <= width:
-        return 0  # the names wrap as their neighbours do
+        return 0  # the names wrap like the other text columns
     longest_word = max(column.narrowest for column in others)
     room = min(width // 4, width - len(INDENT + GAP) - longest_word)
     for count in range(len(names)):
@@ -181,7 +186,7 @@ def _side_by_side(names: list[_Column], others: list[_Column], room: int) -> lis
 
 
 def _panel(lifted: Sequence[_Column], columns: Sequence[_Column], room: int, width: int) -> Panel:
-    """The `columns` in `room` characters, under headings of up to `width` that are made of the `lifted` ones."""
+    """Lays out `columns` in `room` characters. The `lifted` columns form headings of up to `width` characters."""
     widths = _widths(columns, room)
     wrap = cache(wrapped)
     rows = []

@@ -1,4 +1,4 @@
-"""The league table: many activations compared with the baseline, grouped by the test's verdict."""
+"""The ranking table: many activations compared with the baseline, and grouped by verdict."""
 
 from collections.abc import Iterator, Sequence
 
@@ -26,18 +26,21 @@ GROUPS = (
 )
 EXPORTED = ("mean", "interval_95", "holm_p", "interval", "margin")  # of a difference
 NOTES = (
-    "Intervals are widened to agree with Holm's test; a claim stated in advance is tested alone. Equivalent: the "
-    "interval includes zero, and lies within the study's margin.",
-    "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
-    "This compares losses, not time: actbench bench step measures what a step costs.",
+    "Confidence intervals are widened to match Holm's correction; pre-registered claims are not corrected. "
+    "Equivalent: the interval includes zero, and lies within the study's margin.",
+    "Within a group the order is alphabetical, because each activation is tested only against the baseline.",
+    "This compares losses, not time. actbench bench step measures the time per step.",
 )
 
 
-def league_table(family: ComparisonSet, keys: Sequence[str]) -> Table:
-    """A row for each activation of every model that has many. `keys` are the grid-searched recipe keys."""
+def league_table(comparison_set: ComparisonSet, keys: Sequence[str]) -> Table:
+    """Returns a row for each activation of every model with at least MIN_ACTIVATIONS activations.
+
+    `keys` are the grid-searched recipe keys, each of which gets a column.
+    """
     rows: list[dict[str, object]] = []
     missing = []
-    for comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort.name).values():
+    for comparisons in grouped(comparison_set.pretraining, lambda comparison: comparison.cohort.name).values():
         cohort = comparisons[0].cohort
         if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline:
             rows += _rows(comparisons, keys)
@@ -47,18 +50,18 @@ def league_table(family: ComparisonSet, keys: Sequence[str]) -> Table:
         MODEL,
         text("group", lambda row: in_words(row["group"], row["below_margin"])),
         PAIR,
-        estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
+        estimate("Δ loss (95% CI)", "difference", "mean", 3, "+", interval="interval"),
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, f"_recipe.{key}") for key in keys),
     ]
-    notes = [*length_notes(family.pretraining), *NOTES, *no_verdict_notes(family.pretraining), *missing]
-    notes += control_notes(family.pretraining)
-    title = f"League: validation loss beside {family.baseline}"
+    notes = [*length_notes(comparison_set.pretraining), *NOTES, *no_verdict_notes(comparison_set.pretraining), *missing]
+    notes += control_notes(comparison_set.pretraining)
+    title = f"Ranking by verdict: validation loss relative to {comparison_set.baseline}"
     return Table.of("league", title, columns, rows, notes)
 
 
 def _rows(comparisons: Sequence[Comparison], keys: Sequence[str]) -> Iterator[dict[str, object]]:
-    """The rows of one model, by group. Its first comparison is the baseline's."""
+    """Yields the rows of one model, sorted by verdict. The first of `comparisons` is the baseline's."""
     for comparison in sorted(comparisons, key=lambda comparison: GROUPS.index(_group(comparison))):
         variant, difference = comparison.variant, comparison.difference
         yield {

@@ -13,10 +13,10 @@ from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import NOTHING, Bold, digits_of_width, fixed, join, millions, plural, value_range
 from actbench.report.sentences import verdict_facts
 from actbench.report.spelling import task_title
-from actbench.report.tables.scores import constant_mark, constant_notes, task_marks
+from actbench.report.tables.scores import constant_mark, constant_notes, marked_task_titles, task_marks
 from actbench.report.tables.table import Column, Row, Table, text
 
-TITLE = "Validation loss in nats, and its paired difference Δ to the baseline"
+TITLE = "Validation loss in nats, and its paired difference Δ from the baseline"
 NO_RESULT = "no result"
 NOTE = (
     "Values are means over seeds, and the best is bold. * marks a significant difference (paired t-test, Holm's "
@@ -25,15 +25,19 @@ NOTE = (
 )
 
 
-def main_table(family: ComparisonSet, tuned: Collection[str] = ()) -> Table:
-    """CSV and JSON have a row for each model and activation. `tuned` are the recipes with a tuned learning rate."""
-    by_model = grouped([each for each in family.pretraining if not each.is_first_look], lambda each: each.cohort)
+def main_table(comparison_set: ComparisonSet, tuned: Collection[str] = ()) -> Table:
+    """Returns the main table. `tuned` are the names of the recipes whose learning rate was tuned.
+
+    In CSV and JSON, the table has a row for each model and activation.
+    """
+    long_runs = [each for each in comparison_set.pretraining if not each.is_first_look]
+    by_model = grouped(long_runs, lambda each: each.cohort)
     by_model = {model: rows for model, rows in by_model.items() if len(rows) > 1} or by_model
     columns, exported, notes = [text("activation")], [], [f"{NOTE} {_seeds(by_model)}".strip()]
     cells: dict[str, dict[tuple[str, str], str]] = {}  # by activation, and then by model and heading
     runs: dict[str, list[str]] = {}
     for model, comparisons in by_model.items():
-        on_tasks = _means_over_tasks(family, model)
+        on_tasks = _means_over_tasks(comparison_set, model)
         records = [_record(comparison, on_tasks) for comparison in comparisons]
         for heading, shown in _columns(
             comparisons, records, on_tasks, has_tuned_rate=model.runs[0].recipe.name in tuned
@@ -48,14 +52,14 @@ def main_table(family: ComparisonSet, tuned: Collection[str] = ()) -> Table:
             cells.setdefault(label, {})[model.name, "loss"] = NO_RESULT
             runs.setdefault(label, [])
             notes.append(f"{NO_RESULT.capitalize()}: all runs have failed or are unfinished.")
-        notes += _notes(family, comparisons, on_tasks)
+        notes += _notes(comparison_set, comparisons, on_tasks)
     rows = [{"activation": label, "_cells": of_row, "runs": runs[label]} for label, of_row in cells.items()]
     notes += no_verdict_notes([each for comparisons in by_model.values() for each in comparisons])
     return replace(Table.of("main", TITLE, columns, rows, dict.fromkeys(notes)), exported=tuple(exported))
 
 
 def _seeds(by_model: Mapping[Cohort, Sequence[Comparison]]) -> str:
-    """As in "bert and gpt: 6 seeds."."""
+    """Says how many seeds each model has, as in "bert and gpt: 6 seeds"."""
     counts = grouped(by_model, lambda model: value_range([each.value.seeds for each in by_model[model]]))
     return " ".join(
         f"{join(model.name for model in models)}: {count} {'seed' if count == '1' else 'seeds'}."
@@ -71,13 +75,13 @@ def _heading(model: Cohort) -> str:
     return f"{model.name} ({millions(model.parameters)})"
 
 
-def _means_over_tasks(family: ComparisonSet, model: Cohort) -> dict[Suite, dict[str, Comparison]]:
-    """For each suite of the model's tasks, the comparison of each activation's score."""
+def _means_over_tasks(comparison_set: ComparisonSet, model: Cohort) -> dict[Suite, dict[str, Comparison]]:
+    """Returns, for each of the model's suites of tasks, the comparison of scores by activation label."""
     by_suite = {}
-    for suite in family.suites:
+    for suite in comparison_set.suites:
         if suite.model_hash == model.model_hash and suite.quantity == "score":
             tested = suite if len(suite.tasks) > 1 else suite.parts[suite.tasks[0]]
-            usual = [each for each in family.with_derived if each.cohort is tested and not each.stated]
+            usual = [each for each in comparison_set.with_derived if each.cohort is tested and not each.stated]
             if usual:
                 by_suite[suite] = {each.variant.label: each for each in usual}
     return by_suite
@@ -113,9 +117,8 @@ def _columns(
     digits = _digits(comparisons, usual=3)
     losses = [record["validation_loss"] for record in records]
     is_fair = [not (each.difference and each.difference.withheld) for each in comparisons]
-    marked = _with_best(
-        [loss if fair else None for loss, fair in zip(losses, is_fair, strict=True)], fixed(digits), min
-    )
+    fair_losses = [loss if fair else None for loss, fair in zip(losses, is_fair, strict=True)]
+    marked = _with_best(fair_losses, fixed(digits), min)
     yield "loss", [fixed(digits)(loss) if cell == NOTHING else cell for loss, cell in zip(losses, marked, strict=True)]
     if any(comparison.finding for comparison in comparisons):
         yield "Δ (95% CI)", [_difference(comparison, digits) for comparison in comparisons]
@@ -136,7 +139,7 @@ def _digits(comparisons: Sequence[Comparison], usual: int) -> int:
 
 
 def _with_best(values: Sequence[float | None], show: Callable[[float], str], best: Callable[..., float]) -> list[str]:
-    """Every value that looks like the best one is bold."""
+    """Formats the values. Every value that rounds to the same text as the best is bold."""
     known = [value for value in values if value is not None]
     cells = [NOTHING if value is None else show(value) for value in values]
     return [Bold(cell) if len(known) > 1 and cell == show(best(known)) else cell for cell in cells]
@@ -154,7 +157,7 @@ def _difference(comparison: Comparison, digits: int) -> str:
 
 
 def _name(suite: Suite, suites: Mapping[Suite, object]) -> str:
-    """As in "GLUE subset %". It is longer if the model has two suites of that kind."""
+    """Returns a suite's column heading, as in "GLUE subset %". It is longer if the model has two such suites."""
     is_unique = [each.task for each in suites].count(suite.task) == 1
     short = suite.key._replace(train_size=None, item_limit=None, settings=()).heading
     if len(suite.tasks) == 1:
@@ -165,20 +168,19 @@ def _name(suite: Suite, suites: Mapping[Suite, object]) -> str:
 
 
 def _is_part_of_glue(suite: Suite) -> bool:
-    """Whether it lacks a task or examples. Papers commonly leave WNLI out."""
+    """Whether the suite lacks some of GLUE's tasks or examples. WNLI may be missing, as is common in papers."""
     has_all_rows = not any("subset" in task_marks(part.runs[0]) for part in suite.parts.values())
     return not (has_all_rows and suite.key.train_size is None and set(GLUE_TASKS) <= {*suite.tasks, "wnli"})
 
 
 def _notes(
-    family: ComparisonSet, comparisons: Sequence[Comparison], on_tasks: Mapping[Suite, Mapping[str, Comparison]]
+    comparison_set: ComparisonSet, comparisons: Sequence[Comparison], on_tasks: Mapping[Suite, Mapping[str, Comparison]]
 ) -> Iterator[str]:
-    sentences = [f"Δ of {each.variant.label} is to {each.against}." for each in comparisons if each.against]
-    if claimed := [each.variant.label for each in comparisons if family.claim_of(each)]:
-        sentences.append(f"The hypothesis on {join(claimed)} was stated in advance, and is not corrected.")
+    sentences = [f"Δ of {each.variant.label} is relative to {each.against}." for each in comparisons if each.against]
+    if claimed := [each.variant.label for each in comparisons if comparison_set.claim_of(each)]:
+        sentences.append(f"The hypothesis on {join(claimed)} was pre-registered, and is tested without correction.")
     for suite in on_tasks:
-        marks = {task: task_marks(part.runs[0]) for task, part in suite.parts.items()}
-        tasks = [task_title(task) + (f" ({', '.join(marks[task])})" if marks[task] else "") for task in marks]
+        tasks = marked_task_titles(suite)
         size = suite.key.train_size
         examples = f", fine-tuned on {plural(size, 'example')}" if isinstance(size, int) else ""
         sentences.append(f"{_name(suite, on_tasks)} is the mean score on {join(tasks)}{examples}.")

@@ -14,6 +14,7 @@ from actbench.config.corpus import TOLERATED_SHARE
 from actbench.config.finetuning import FULL
 from actbench.messages import CONSTANT, ON_CONSTANT
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, with_mark
+from actbench.report.spelling import task_title
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import Run
 from actbench.store.schema import Measure, SetLoss
@@ -24,14 +25,15 @@ MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("p
 MEAN_SCORE = number("score", "score_percent", mean_and_sd(SCORE.digits))
 MARKED_SCORE = number(MEAN_SCORE.title, lambda row: with_mark(MEAN_SCORE.cell(row), row["_mark"]))
 ZERO_SHOT = (
-    "acc: the right continuation is the likeliest, or a last word is what greedy decoding gives. acc_norm, acc_bytes: "
-    "likelihoods divided by the continuation's characters or bytes. BLiMP: mean over paradigms. se: the standard error "
-    "over a run's items, mean of the seeds; differences are tested over seeds."
+    "acc: the correct continuation has the highest likelihood or, for last-word prediction, greedy decoding produces "
+    "the word. acc_norm, acc_bytes: log-likelihoods are divided by the continuation's length in characters or bytes. "
+    "BLiMP: mean over paradigms. se: the standard error over a run's items, averaged over seeds. Differences are "
+    "tested over seeds."
 )
 
 
 def row_of(comparison: Comparison) -> dict[str, object]:
-    """Starts a comparison's row: model, task or text if there is one, activation and runs."""
+    """Returns the keys that identify a comparison's row: model, task or corpus if there is one, activation and runs."""
     cohort, variant = comparison.cohort, comparison.variant
     row: dict[str, object] = {"model": cohort.name}
     if cohort.task is not None:
@@ -43,12 +45,12 @@ def row_of(comparison: Comparison) -> dict[str, object]:
 
 
 def pair_of(label: str, against: str | None) -> dict[str, object]:
-    """What a row needs for the column PAIR, which names the partner too unless that is the baseline as usual."""
+    """Returns a row's keys for the column PAIR. The cell also names `against`, if that is not the usual baseline."""
     return {"_pair": label} if against is None else {"_pair": f"{label} − {against}", "against": against}
 
 
 def task_name(comparison: Comparison) -> str:
-    """Returns the task's name with its marks, or that of a mean over tasks."""
+    """Returns the name of the comparison's task with its `task_marks`, or the name of its mean over tasks."""
     cohort = comparison.cohort
     if isinstance(cohort, Suite):
         n_subsets = sum("subset" in task_marks(part.variants[0].first) for part in cohort.parts.values())
@@ -63,8 +65,17 @@ def marked_task(run: Run) -> str:
     return f"{run.task} ({', '.join(marks)})" if marks else str(run.task)
 
 
+def marked_task_titles(suite: Suite) -> list[str]:
+    """Returns the suite's tasks as papers spell them, with their `task_marks`, as in ["RTE", "QQP (subset)"]."""
+    titles = []
+    for task, part in suite.parts.items():
+        marks = task_marks(part.runs[0])
+        titles.append(f"{task_title(task)} ({', '.join(marks)})" if marks else task_title(task))
+    return titles
+
+
 def task_marks(run: Run) -> list[str]:
-    """Says whether the data of the run's task is a stand-in, a subset, or few-shot."""
+    """Returns the qualifiers that follow a task's name: "stand-in" (synthetic data), "subset" or "N-shot"."""
     if run.task is None:
         return []
     data = run.info["data"]
@@ -74,18 +85,18 @@ def task_marks(run: Run) -> list[str]:
 
 
 def constant_mark(variant: Variant) -> str:
-    """The mark of a score that a constant answer has a part in; empty for any other."""
+    """Returns the dagger if one of the variant's runs predicts the same answer for every example, else ""."""
     parts = variant.parts.values() if isinstance(variant, SuiteVariant) else [variant]
     return CONSTANT if any(run.answers_constantly for part in parts for run in part.runs.values()) else ""
 
 
 def constant_notes(variants: Iterable[Variant | None]) -> list[str]:
-    """The note that explains the mark, if one of the variants has it."""
+    """Returns the note that explains the dagger, if one of the variants has it."""
     return [ON_CONSTANT] if any(constant_mark(variant) for variant in variants if variant) else []
 
 
 def unigram_notes(compared: Iterable[Cohort]) -> list[str]:
-    """The unigram loss as a yardstick: a sentence for each pre-trained model whose runs recorded it."""
+    """Returns a note with the loss of a unigram model, as a reference, for each model whose runs recorded it."""
     notes = []
     for cohort in compared:
         recorded = [run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary]
@@ -98,16 +109,16 @@ def unigram_notes(compared: Iterable[Cohort]) -> list[str]:
 
 
 def recall_accuracy(variant: Variant) -> Spread | None:
-    """The percentage of held-out values that its runs recall; None for runs that were trained on a text."""
+    """Returns the validation accuracy on associative recall in percent; None for runs that were trained on text."""
     if "validation_accuracy" not in variant.first.summary:
         return None
     return spread([100 * summary["validation_accuracy"] for summary in variant.summaries])
 
 
-def pretraining_table(family: ComparisonSet) -> Table:
+def pretraining_table(comparison_set: ComparisonSet) -> Table:
     """A row for each activation and model: its size, and its validation loss over seeds."""
     rows = []
-    for comparison in family.pretraining:
+    for comparison in comparison_set.pretraining:
         model = comparison.variant.first.info["model"]
         perplexities = [summary["validation_perplexity"] for summary in comparison.variant.summaries]
         rows.append(
@@ -123,7 +134,7 @@ def pretraining_table(family: ComparisonSet) -> Table:
         if accuracy := recall_accuracy(comparison.variant):
             rows[-1]["accuracy_percent"] = asdict(accuracy)
     sparse = any(row["active_parameters"] != row["parameters"] for row in rows)
-    models = [comparison.variant.first.recipe.model for comparison in family.pretraining]
+    models = [comparison.variant.first.recipe.model for comparison in comparison_set.pretraining]
     only_attention = bool(models) and not any(model.has_feed_forward for model in models)
     columns = [
         MODEL,
@@ -137,17 +148,17 @@ def pretraining_table(family: ComparisonSet) -> Table:
     ]
     if any("accuracy_percent" in row for row in rows):
         columns.append(number("recalled, %", "accuracy_percent", MEAN_SCORE.show))
-    notes = unigram_notes(family.cohorts)
+    notes = unigram_notes(comparison_set.cohorts)
     if sparse:
-        notes.append("Active: the parameters that take part in the prediction of a token.")
-    title = "Pre-training: loss on held-out text, mean ± sd over seeds; lower is better"
-    return Table.of("pretraining", title, columns, rows, [*notes, *_omissions(family, "pretrain")])
+        notes.append("Active: the parameters that are used for each token.")
+    title = "Pre-training: validation loss, mean ± sd over seeds; lower is better"
+    return Table.of("pretraining", title, columns, rows, [*notes, *_omissions(comparison_set, "pretrain")])
 
 
-def validation_sets_table(family: ComparisonSet) -> Table:
+def validation_sets_table(comparison_set: ComparisonSet) -> Table:
     """A row for each activation, model and named validation set: the loss over seeds at the end of training."""
     rows = []
-    for comparison in family.pretraining:
+    for comparison in comparison_set.pretraining:
         for name, measured in _validation_sets(comparison).items():
             losses = [values["loss"] for values in measured if values["loss"] is not None]
             are_finite = len(losses) == len(measured)
@@ -165,10 +176,10 @@ def validation_sets_table(family: ComparisonSet) -> Table:
     return Table.of("validation-sets", title, columns, rows, detail=True)
 
 
-def finetuning_table(family: ComparisonSet) -> Table:
+def finetuning_table(comparison_set: ComparisonSet) -> Table:
     """A row for each activation, model and task: the headline score over pre-training seeds."""
     rows, trained, notes = [], set(), []
-    for comparison in family.finetuning:
+    for comparison in comparison_set.finetuning:
         run = comparison.variant.first
         rows.append(
             {
@@ -180,24 +191,24 @@ def finetuning_table(family: ComparisonSet) -> Table:
         )
         if tuning_mode(run) != FULL:
             trained.add((comparison.variant.label, count(run.summary["trained_parameters_without_head"])))
-    if family.chosen:
+    if comparison_set.chosen:
         how = "as given for each activation and mode"
-        if family.searched:
+        if comparison_set.searched:
             how = "chosen on the selection set where several were tried"
-        notes.append(f"{join(family.chosen)}: {how}, see the table of settings.")
+        notes.append(f"{join(comparison_set.chosen)}: {how}, see the table of settings.")
     if trained:
         counts = ", ".join(f"{label} {number}" for label, number in sorted(trained))
         notes.append(f"Parameters trained besides the head: {counts}.")
-    notes += constant_notes(comparison.variant for comparison in family.finetuning)
+    notes += constant_notes(comparison.variant for comparison in comparison_set.finetuning)
     title = "Fine-tuning: headline score in percent, mean ± sd over pre-training seeds; higher is better"
     columns = _score_columns(number("examples", "train_examples", fixed(0)))
-    return Table.of("finetuning", title, columns, rows, [*notes, *_omissions(family, "finetune")])
+    return Table.of("finetuning", title, columns, rows, [*notes, *_omissions(comparison_set, "finetune")])
 
 
-def transfer_table(family: ComparisonSet) -> Table:
-    """A row for each activation, model, learnt task and test data: the headline score over pre-training seeds."""
-    rows, notes = [], list(_omissions(family, "transfer"))
-    for comparison in family.transfer:
+def transfer_table(comparison_set: ComparisonSet) -> Table:
+    """Returns a row for each activation, model, fine-tuning task and test set: the headline score over seeds."""
+    rows, notes = [], list(_omissions(comparison_set, "transfer"))
+    for comparison in comparison_set.transfer:
         run = comparison.variant.first
         data = run.info["data"]
         rows.append(
@@ -216,17 +227,17 @@ def transfer_table(family: ComparisonSet) -> Table:
         if data.get("without_answer"):
             notes.append(f"{where}: {data['without_answer']:,} questions have no answer.")
         if data.get("trained_rows"):
-            notes.append(f"{where}: {plural(data['trained_rows'], 'row')} of these were also trained on.")
-    notes += constant_notes(comparison.variant for comparison in family.transfer)
-    title = "Transfer: headline score in percent without learning from the data, mean ± sd over pre-training seeds"
+            notes.append(f"{where}: the training data includes {plural(data['trained_rows'], 'row')} of this file.")
+    notes += constant_notes(comparison.variant for comparison in comparison_set.transfer)
+    title = "Transfer: headline score in percent without training on this data, mean ± sd over pre-training seeds"
     columns = _score_columns(number("tested on", "examples", fixed(0)))
     return Table.of("transfer", title, columns, rows, dict.fromkeys(notes))
 
 
-def evaluation_table(family: ComparisonSet) -> Table:
-    """A row for each activation, model and text: the loss over seeds."""
+def evaluation_table(comparison_set: ComparisonSet) -> Table:
+    """A row for each activation, model and evaluation corpus: the loss over seeds."""
     rows = []
-    for comparison in family.evaluation:
+    for comparison in comparison_set.evaluation:
         summaries = comparison.variant.summaries
         row = row_of(comparison)
         trained_share = max(summary.get("trained_share") or 0 for summary in summaries)
@@ -241,14 +252,17 @@ def evaluation_table(family: ComparisonSet) -> Table:
             }
         )
     bits = number("bits per byte", "bits_per_byte", fixed(4))
-    columns = [MODEL, text("text", "_text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
-    title = "Evaluation: loss on whole texts, mean ± sd over seeds; lower is better"
-    notes = [*lossy_tokenizer_notes(each.cohort for each in family.evaluation), *_omissions(family, "evaluate")]
+    columns = [MODEL, text("corpus", "_text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
+    title = "Evaluation: loss on whole corpora, mean ± sd over seeds; lower is better"
+    notes = [
+        *lossy_tokenizer_notes(each.cohort for each in comparison_set.evaluation),
+        *_omissions(comparison_set, "evaluate"),
+    ]
     return Table.of("evaluation", title, columns, rows, notes)
 
 
 def lossy_tokenizer_notes(compared: Iterable[Cohort]) -> list[str]:
-    """A note on the models whose tokenizer loses a part of the text."""
+    """Returns a note for each model whose tokenizer discards part of the text, such as its case."""
     notes = []
     for cohort in compared:
         if drops := tokenizer_drops(cohort.runs[0]):
@@ -256,10 +270,10 @@ def lossy_tokenizer_notes(compared: Iterable[Cohort]) -> list[str]:
     return list(dict.fromkeys(notes))
 
 
-def zero_shot_table(family: ComparisonSet) -> Table:
+def zero_shot_table(comparison_set: ComparisonSet) -> Table:
     """A row for each activation, model and task: the headline score over seeds."""
     rows = []
-    for comparison in family.zero_shot:
+    for comparison in comparison_set.zero_shot:
         variant = comparison.variant
         metric = variant.first.summary["headline"]["metric"]
         mean_error = _mean([summary["standard_errors"][metric] for summary in variant.summaries])
@@ -278,15 +292,15 @@ def zero_shot_table(family: ComparisonSet) -> Table:
     title = "Zero-shot: headline score in percent, mean ± sd over seeds; higher is better"
     notes = [
         ZERO_SHOT,
-        *lossy_tokenizer_notes(each.cohort for each in family.zero_shot),
-        *constant_notes(each.variant for each in family.zero_shot),
-        *_omissions(family, "zero-shot"),
+        *lossy_tokenizer_notes(each.cohort for each in comparison_set.zero_shot),
+        *constant_notes(each.variant for each in comparison_set.zero_shot),
+        *_omissions(comparison_set, "zero-shot"),
     ]
     return Table.of("zero-shot", title, _score_columns(number("items", show=fixed(0)), error), rows, notes)
 
 
 def _scores(comparison: Comparison, also: str = "") -> dict[str, object]:
-    """Starts a row with the headline score and the other scores. `also` is shown after those."""
+    """Returns a row with the headline score and the other scores. `also` is appended to the other scores."""
     others = _other_scores(comparison.variant)
     words = [f"{name} {fixed(SCORE.digits)(score)}" for name, score in others.items()]
     if also:
@@ -316,7 +330,7 @@ def _other_scores(variant: Variant) -> dict[str, float]:
 
 
 def _score_columns(examples: Column, error: Column | None = None) -> list[Column]:
-    """The columns of a table of scores; zero-shot ones have an error, and one run for each seed."""
+    """Returns the columns of a table of scores. Zero-shot tables show `error` instead of the number of runs."""
     score = [MARKED_SCORE, error] if error else [number("runs", lambda row: len(row["runs"])), MARKED_SCORE]
     seeds = number("seeds", "score_percent.seeds")
     return [MODEL, TASK, ACTIVATION, text("metric"), examples, seeds, *score, text("other scores", "_other_scores")]
@@ -343,17 +357,17 @@ def _validation_sets(comparison: Comparison) -> dict[str, list[SetLoss]]:
     return sets
 
 
-def _omissions(family: ComparisonSet, measure: Measure) -> Iterator[str]:
+def _omissions(comparison_set: ComparisonSet, measure: Measure) -> Iterator[str]:
     """Notes on a missing baseline, on runs that newer ones replace, and on unfinished runs."""
-    for cohort in family.cohorts:
+    for cohort in comparison_set.cohorts:
         if cohort.measure != measure:
             continue
         where = ", ".join(cohort.title)
-        if cohort.find_variant(family.baseline_of(cohort)) is None:
-            yield f"{where}: {cohort.why_not_found(family.baseline_of(cohort))}."
+        if cohort.find_variant(comparison_set.baseline_of(cohort)) is None:
+            yield f"{where}: {cohort.why_not_found(comparison_set.baseline_of(cohort))}."
         repeats = [run.id for variant in cohort.variants for run in variant.repeats]
         if repeats:
             yield f"{where}: a newer run of the same recipe and seed replaces {', '.join(repeats)}."
-    unfinished = [f"{run.id} ({run.status})" for run in family.unfinished if run.measure == measure]
+    unfinished = [f"{run.id} ({run.status})" for run in comparison_set.unfinished if run.measure == measure]
     if unfinished:
         yield f"Left out, not finished: {', '.join(unfinished)}."

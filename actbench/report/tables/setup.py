@@ -1,4 +1,4 @@
-"""The tables of the set-up, for a paper's method: each model's shape and pre-training, and its fine-tuning."""
+"""The hyperparameter tables for a paper: each model's architecture and pre-training, and its fine-tuning."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -17,10 +17,10 @@ from actbench.report.short_runs import tokens_per_parameter
 from actbench.report.tables.table import Column, Row, Table, text
 from actbench.store import Run
 
-Settings = dict[str, object]  # by their names for readers; None where one does not apply
+Settings = dict[str, object]  # keyed by display name, which is also the CSV column; None if not applicable
 TOKENIZERS = {"byte_bpe": "byte-level BPE", "wordpiece": "WordPiece"}
 MAX_LISTED = 3  # a setting with more numbers than this is given as a range
-FINETUNING = {  # keys of the settings, with their names for readers
+FINETUNING = {  # key -> display name
     "train_size": "training examples",
     "length": "context (tokens)",
     "batch_size": "batch (examples)",
@@ -35,12 +35,12 @@ FINETUNING = {  # keys of the settings, with their names for readers
     "protocol": "protocol",
 }
 # Keys that have a row of their own, or are part of an activation's label. Any other key of the model, the batch or the
-# recipe's fine-tuning is shown wherever it departs from its default, so that a new key cannot be forgotten.
+# recipe's fine-tuning is shown whenever it differs from its default, so that a new key cannot be forgotten.
 SHOWN_ELSEWHERE = {
     *("layout", "positions", "dropout", "moe", "experts", "top_k", "sequences", "length", "accumulate", "lr"),
     *("activation", "activation_overrides", "activation_scale", "tie_embeddings", "init_std"),
 }
-DEPARTURES = {  # the names for readers of keys that do not explain themselves
+DISPLAY_NAMES = {  # for keys that are not self-explanatory
     "attention_start": "attention at the start",
     "center_scores": "a score's head starts at the mean",
     "copying_heads": "heads that copy from the context",
@@ -57,47 +57,47 @@ DEPARTURES = {  # the names for readers of keys that do not explain themselves
 
 
 class Default(str):
-    """A value that is shown only beside another model's that differs from the default."""
+    """A default value. Its row is shown only if some other run has a different value."""
 
 
-def setup_tables(family: ComparisonSet) -> list[Table]:
-    """The table of the models and their pre-training, and that of their fine-tuning. Either may have no rows."""
-    models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain" or cohort.from_checkpoint]
-    tuned = [cohort for cohort in family.cohorts if cohort.measure == "finetune"]
+def setup_tables(comparison_set: ComparisonSet) -> list[Table]:
+    """Returns the hyperparameter tables of pre-training and of fine-tuning. Either may have no rows."""
+    models = [cohort for cohort in comparison_set.cohorts if cohort.measure == "pretrain" or cohort.from_checkpoint]
+    tuned = [cohort for cohort in comparison_set.cohorts if cohort.measure == "finetune"]
     return [
-        _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining, family),
+        _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining, comparison_set),
         replace(
-            _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning, family),
+            _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning, comparison_set),
             detail=True,
         ),
     ]
 
 
 def _table(
-    name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run], Settings], family: ComparisonSet
+    name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run], Settings], comparison_set: ComparisonSet
 ) -> Table:
     """A row for each setting and a column for each model. CSV and JSON have a row for each model and activation."""
     cells: dict[str, dict[str, str]] = {}  # by setting and model
     exported: list[Row] = []
-    departing: set[str] = set()  # the settings that have a row
+    non_default: set[str] = set()  # the settings that have a row
     by_model = grouped(cohorts, lambda cohort: cohort.name)
     for model, of_model in by_model.items():
         labelled: list[tuple[str, Settings]] = []
         for cohort in of_model:
-            baseline = cohort.find_variant(family.baseline_of(cohort))
-            for variant in sorted(cohort.variants, key=lambda each: each is not baseline):  # it has the usual values
+            baseline = cohort.find_variant(comparison_set.baseline_of(cohort))
+            for variant in sorted(cohort.variants, key=lambda each: each is not baseline):  # the baseline comes first
                 seeds = sorted({run.info.get("finetune_seed", run.seed) for run in variant.runs.values()})
                 settings = {run.id: read(run) | {"seeds": _seeds(seeds)} for run in variant.runs.values()}
                 labelled += [(variant.label, each) for each in settings.values()]
                 exported += _exported_rows(model, variant.label, settings)
         for setting in dict.fromkeys(setting for _, settings in labelled for setting in settings):
             if any(not isinstance(each.get(setting), Default) for _, each in labelled if setting in each):
-                departing.add(setting)
+                non_default.add(setting)
             cells.setdefault(setting, {})[model] = _cell([(label, each.get(setting)) for label, each in labelled])
     runs = [run.id for cohort in cohorts for run in cohort.runs]
     rows = []
     for setting, of_setting in cells.items():
-        if setting in departing and any(of_setting.values()):
+        if setting in non_default and any(of_setting.values()):
             rows.append({"setting": setting, "_cells": of_setting, "runs": runs})
     columns = [text("setting"), *map(_model_column, by_model)]
     return replace(Table.of(name, title, columns, rows), exported=tuple(exported))
@@ -113,13 +113,13 @@ def _model_column(model: str) -> Column:
 
 
 def _exported_rows(model: str, label: str, settings: Mapping[str, Settings]) -> Iterator[Row]:
-    """One row for all runs that have the same `settings`, which are given by the runs' ids."""
+    """Yields one row for each group of runs with equal settings. `settings` is keyed by run ID."""
     for ids in grouped(settings, lambda id_: repr(settings[id_])).values():
         yield Row((), {"model": model, "activation": label, **settings[ids[0]]}, tuple(ids))
 
 
 def _cell(values: Sequence[tuple[str, object]]) -> str:
-    """A setting from each run's label and value: "256", or "256; 170 with swiglu" where the activations differ."""
+    """Formats one setting from each run's (label, value): "256", or "256; 170 with swiglu" if activations differ."""
     by_label: dict[str, list[object]] = {}
     for label, value in values:
         if value is not None and value not in by_label.setdefault(label, []):
@@ -127,7 +127,7 @@ def _cell(values: Sequence[tuple[str, object]]) -> str:
     labels = grouped(by_label, lambda label: _listed(by_label[label]))
     if len(labels) > MAX_LISTED:
         return _listed([value for of_label in by_label.values() for value in of_label])
-    parts = [f"{shown} with {join(those)}" for shown, those in labels.items()]
+    parts = [f"{shown} with {join(names)}" for shown, names in labels.items()]
     if labels and all(value is not None for _, value in values):
         parts[0] = next(iter(labels))  # the usual value needs no names
     return "; ".join(parts)
@@ -156,8 +156,8 @@ def _pretraining(run: Run) -> Settings:
     recipe, length = run.recipe, tokens_per_parameter(run)
     return {
         **_model(run),
-        **_departures(recipe.batch),
-        **_departures(recipe.finetuning),
+        **_other_settings(recipe.batch),
+        **_other_settings(recipe.finetuning),
         "objective": "masked tokens, no next-sentence task" if recipe.model.family == "bert" else "next token",
         "corpus": _corpus(recipe.corpus),
         "held out (share of corpus)": recipe.validation.fraction,
@@ -191,20 +191,23 @@ def _model(run: Run) -> Settings:
         "parameters": millions(run.info["model"]["parameters"]),
         "tied embeddings": _in_words(model.tie_embeddings if isinstance(model, GptSection) else True),
         "initial sd of weights": float(f"{model.weight_std:.3g}"),
-        **_departures(model),
+        **_other_settings(model),
         **({"norm placement": Default("pre")} if isinstance(model, GptSection) else {}),
-        **(_departures(moe) if moe else {}),
+        **(_other_settings(moe) if moe else {}),
     }
 
 
-def _departures(section: Section) -> Settings:
-    """The section's further keys, as in {"pooling": "mean"}. Those at their defaults are marked."""
+def _other_settings(section: Section) -> Settings:
+    """Returns the section's keys that are not in SHOWN_ELSEWHERE, as in {"pooling": "mean"}.
+
+    Values that equal their default are wrapped in `Default`.
+    """
     settings: Settings = {}
     for key, field in type(section).model_fields.items():
         value = getattr(section, key)
         if key not in SHOWN_ELSEWHERE and not field.is_required():
             words = _in_words(getattr(section, "n_heads", value) if key == "n_kv_heads" and value is None else value)
-            settings[DEPARTURES.get(key, _in_words(key))] = Default(words) if value == field.default else words
+            settings[DISPLAY_NAMES.get(key, _in_words(key))] = Default(words) if value == field.default else words
     return settings
 
 
@@ -215,7 +218,7 @@ def _in_words(value: object) -> str:
 
 
 def _vocabulary(run: Run) -> int:
-    """The size that the tokenizer came to have: a small text gives fewer tokens than the recipe asks for."""
+    """Returns the actual vocabulary size. A small corpus can give fewer tokens than the recipe asks for."""
     return run.info["data"].get("vocabulary_size", run.recipe.tokenizer.vocab_size)
 
 
@@ -237,7 +240,7 @@ def _optimizer(recipe: Recipe) -> Settings:
 
 
 def coefficient_settings(run: Run) -> Settings:
-    """How the activation's coefficients learned, if it has any."""
+    """Returns the learning rate and the schedule of the activation's coefficients. Both are None if it has none."""
     optimizer = run.recipe.optimizer
     settings = optimizer.activation
     if not run.info["model"]["activation_parameters"]:

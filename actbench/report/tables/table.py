@@ -35,9 +35,10 @@ def value_at(row: Mapping[str, Any], key: Key) -> Any:
 
 @dataclass(frozen=True)
 class Column:
-    """A column: its heading, whether it is aligned right, the key of its values (by default the heading), their format.
+    """A table column. `key` selects its value in a row and defaults to `title`, and `show` formats the value.
 
-    A value of None is shown as a dash. Adjacent columns of one `group` have that as a common heading.
+    A value of None is shown as a dash. `numeric` columns are right-aligned. Adjacent columns with the same `group` get
+    that as a common heading.
     """
 
     title: str
@@ -48,7 +49,7 @@ class Column:
 
     @property
     def full_title(self) -> str:
-        """Its heading where there is no line for its group's."""
+        """The title prefixed with the group, for formats that have no separate line of group headings."""
         return f"{self.group}: {self.title}" if self.group else self.title
 
     def cell(self, row: Mapping[str, Any]) -> str:
@@ -91,9 +92,9 @@ class TableData(TypedDict):
 
 @dataclass(frozen=True)
 class Table:
-    """Rows under columns. Cells and notes are plain text, which each output escapes in its own way.
+    """A table with a title and notes. Cells and notes are plain text, which each output format escapes.
 
-    `name` is the name of the table's files. The page collapses a table that is a `detail`.
+    `name` is the stem of the table's file names. If `detail` is true, the HTML page shows the table collapsed.
     """
 
     title: str
@@ -102,9 +103,9 @@ class Table:
     notes: tuple[str, ...]
     name: str
     detail: bool
-    exported: tuple[Row, ...] = ()  # the rows of CSV and JSON, where those have more than are shown
-    followed_by: Table | None = None  # a second table that ends its text in a terminal
-    notes_first: bool = False  # in a terminal, so that the rows end the screen
+    exported: tuple[Row, ...] = ()  # the rows for CSV and JSON, if they differ from the displayed rows
+    followed_by: Table | None = None  # another table that `to_text` appends
+    notes_first: bool = False  # `to_text` puts the notes first, so that the rows stay on the screen
 
     @classmethod
     def of(
@@ -131,7 +132,7 @@ class Table:
         return spans if any(group for group, _ in spans) else []
 
     def to_text(self, width: int = 120) -> str:
-        """The table for a terminal. However narrow that is, nothing is left out."""
+        """Returns the table as text for a terminal. Nothing is left out, however small `width` is."""
         numeric = [column.numeric for column in self.columns]
         lines = aligned(
             [column.full_title for column in self.columns], (row.cells for row in self.rows), width, numeric
@@ -177,7 +178,7 @@ class Table:
         """The rows, unrounded. Nested values have dotted names, and a row's runs are in the last column."""
         rows = [{**dict(_flat(row.values)), "runs": " ".join(row.runs)} for row in self.exported or self.rows]
         keys = dict.fromkeys(key for row in rows for key in row if key != "runs")
-        # A key is None in some rows where others have nested values: those have columns of their own.
+        # A key can be None in some rows and nested in others. Only its nested keys then become columns.
         headers = [key for key in keys if not any(other.startswith(f"{key}.") for other in keys)]
         file = io.StringIO()
         writer = csv.writer(file, lineterminator="\n")
@@ -188,7 +189,7 @@ class Table:
 
 
 def table_text(path: Path) -> Callable[[Table], str]:
-    """The function that writes a table in the format that the path's suffix names. Raises BadInput for others."""
+    """Returns the function that renders a table in the format of the path's suffix. Raises BadInput if unknown."""
     writers = {".csv": Table.to_csv, ".md": Table.to_markdown, ".tex": Table.to_latex}
     if path.suffix in writers:
         return writers[path.suffix]

@@ -1,4 +1,4 @@
-"""The tables with which `study run` ends: each difference with its verdict, the scores by task, and the claims."""
+"""The tables that `study run` prints at the end: each difference with its verdict, the scores by task, the claims."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -30,18 +30,18 @@ from actbench.report.tables.worth import worth_sentence
 
 TITLE = "Paired differences: below zero is better for a loss (nats), above zero for a score (points)"
 CORRECTED = (
-    "Each p is corrected for a model's comparisons, and its interval is widened to agree with it. A claim stated in "
-    "advance is tested alone."
+    "p-values are Holm-corrected within each model, and confidence intervals are widened to match. Pre-registered "
+    "claims are not corrected."
 )
-MEANS_APART = "The means over tasks are corrected among themselves."
+MEANS_CORRECTED_SEPARATELY = "The means over tasks are corrected as a separate family of comparisons."
 
 
-def verdict_rows(family: ComparisonSet) -> Table:
+def verdict_rows(comparison_set: ComparisonSet) -> Table:
     """A row for each paired difference, with its verdict."""
     rows = []
-    by_cohort = grouped(family.all + family.means, lambda comparison: comparison.cohort)
+    by_cohort = grouped(comparison_set.all + comparison_set.means, lambda comparison: comparison.cohort)
     for comparison in chain(*by_cohort.values()):
-        finding = family.checkpoint_estimates.get(comparison, comparison).finding
+        finding = comparison_set.checkpoint_estimates.get(comparison, comparison).finding
         if finding is None or comparison.partner is None:
             continue
         difference, digits = finding.difference, scale_of(comparison.cohort.task).digits
@@ -60,7 +60,7 @@ def verdict_rows(family: ComparisonSet) -> Table:
         ACTIVATION,
         text("against"),
         number("pairs"),
-        number("Δ [95 %]", "difference"),
+        number("Δ (95% CI)", "difference"),
         number("p", show=p_value),
         VERDICT,
     ]
@@ -69,7 +69,7 @@ def verdict_rows(family: ComparisonSet) -> Table:
 
 
 def verdicts_table(
-    family: ComparisonSet,
+    comparison_set: ComparisonSet,
     claims: Sequence[ClaimText],
     not_begun: int,
     worth: Mapping[Comparison, Worth],
@@ -78,30 +78,37 @@ def verdicts_table(
     last_notes: Sequence[str] = (),
     evidence: Table | None = None,
 ) -> Table:
-    """A row for each paired difference, followed by the tables of tasks and claims. `not_begun` runs are missing.
+    """Returns the table of paired differences, followed by the tables of tasks and of claims.
 
-    Only the last tables of a study say that a lead may be a head start, and they say it once. The `last_notes`
-    go to the last of them, and so stay on the screen. Only the table of our own `evidence` follows that.
+    `not_begun` is the number of runs that have not started. The warning that an early gain may fade (LIMIT) appears at
+    most once, and only if `is_last`. `last_notes` are added to the last of these tables, so that they stay on the
+    screen. Only the `evidence` table, with our published results, comes after that.
     """
-    differences = verdict_rows(family)
-    notes = length_notes(family.all, with_limit=is_last and not any(claim.has_one_length for claim in claims))
-    notes = [note for note in notes if all(note not in claim.courses for claim in claims)]
-    notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED)
-    if any(comparison.difference for comparison in family.means):
-        notes.append(MEANS_APART)
-    notes += [*differences.notes, *same_loss_notes(family.all), *no_verdict_notes(family.all + family.means)]
-    notes += control_notes(family.pretraining + family.transfer)  # the others stand beneath their own tables
-    for comparison in family.pretraining:
+    differences = verdict_rows(comparison_set)
+    notes = length_notes(comparison_set.all, with_limit=is_last and not any(claim.has_one_length for claim in claims))
+    notes = [note for note in notes if all(note not in claim.retention_notes for claim in claims)]
+    notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or comparison_set.unfinished else CORRECTED)
+    if any(comparison.difference for comparison in comparison_set.means):
+        notes.append(MEANS_CORRECTED_SEPARATELY)
+    notes += [
+        *differences.notes,
+        *same_loss_notes(comparison_set.all),
+        *no_verdict_notes(comparison_set.all + comparison_set.means),
+    ]
+    notes += control_notes(comparison_set.pretraining + comparison_set.transfer)  # the task tables have their own
+    for comparison in comparison_set.pretraining:
         if accuracy := recall_accuracy(comparison.variant):
             model = f"{comparison.cohort.name} with {comparison.variant.label}"
-            notes.append(f"{model} recalls {accuracy.mean:.1f} % of the held-out values.")
+            notes.append(f"{model} recalls {accuracy.mean:.1f}% of the held-out values.")
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
     differences = replace(differences, notes=tuple(notes))
-    if evidence and evidence.rows:  # what has become of an early lead then stays on the last screen, with that table
-        evidence = replace(evidence, notes=(*(note for claim in claims for note in claim.courses), *evidence.notes))
-        claims = [replace(claim, courses=()) for claim in claims]
-    tables = [differences, *suite_tables(family), claims_table(claims, is_last=is_last)]
+    if evidence and evidence.rows:  # move the retention notes to this table, to keep them on the last screen
+        evidence = replace(
+            evidence, notes=(*(note for claim in claims for note in claim.retention_notes), *evidence.notes)
+        )
+        claims = [replace(claim, retention_notes=()) for claim in claims]
+    tables = [differences, *suite_tables(comparison_set), claims_table(claims, is_last=is_last)]
     tables = [table for table in tables if table.rows]
     if tables:
         tables[-1] = replace(tables[-1], notes=(*last_notes, *tables[-1].notes))
@@ -115,18 +122,24 @@ def _chained(first: Table, *others: Table) -> Table:
 
 
 def claims_table(claims: Sequence[ClaimText], *, is_last: bool = True) -> Table:
-    """A row for each claim: the paper's figure, ours, the verdict, and the size and length at which it holds."""
+    """Returns a row for each claim: the paper's value, the measured value, the verdict, model size and steps."""
     rows = []
-    numbers: dict[str, list[str]] = {}  # of the claims that a note is about
+    numbers: dict[str, list[str]] = {}  # note -> the numbers of the claims that it is about
     for position, claim in enumerate(claims, start=1):
         cells = claim.row._replace(claim=f"{position}. {claim.text}") if len(claims) > 1 else claim.row
         row = {key: cell or None for key, cell in cells._asdict().items()}
         rows.append(row)
         reasons = claim.reasons if claim.verdict == "cannot be judged" else ()
         limit = [LIMIT] if is_last and claim.has_one_length else []
-        for note in (*claim.courses, *limit, *reasons, *claim.cautions):
+        for note in (*claim.retention_notes, *limit, *reasons, *claim.cautions):
             numbers.setdefault(note, []).append(str(position))
-    columns = [text("claim"), number("ours [95 %]", "ours"), text("verdict"), number("parameters"), number("steps")]
+    columns = [
+        text("claim"),
+        number("measured (95% CI)", "ours"),
+        text("verdict"),
+        number("parameters"),
+        number("steps"),
+    ]
     if any(claim.row.paper for claim in claims):
         columns.insert(1, number("the paper", "paper"))
     notes = []
@@ -137,7 +150,7 @@ def claims_table(claims: Sequence[ClaimText], *, is_last: bool = True) -> Table:
 
 
 def _result(comparison: Comparison) -> str:
-    """What was measured: a task's score, or the loss on the held-out text or another."""
+    """Names what was measured: a task's score, the validation loss, or the loss on another corpus."""
     cohort = comparison.cohort
     if cohort.task is None:
         return "validation loss" if cohort.text is None else f"loss on {cohort.text_label}"

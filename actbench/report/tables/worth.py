@@ -1,4 +1,4 @@
-"""What each difference of losses is worth in training tokens, as a sentence and as a table."""
+"""Reports the equivalent of each loss difference in training tokens, as a sentence and as a table."""
 
 from collections.abc import Mapping
 from typing import TypedDict
@@ -9,9 +9,10 @@ from actbench.report.tables.scores import ACTIVATION, MODEL, row_of
 from actbench.report.tables.table import Table, text
 
 METHOD = (
-    "The baseline was also trained on a smaller budget, with a whole schedule of its own. Its two losses turn a "
-    "difference into tokens. The interval has the level of the difference's own, and its cautious end says what pays. "
-    "actbench bench step measures how long a step takes."
+    "The baseline was also trained on a smaller budget, with its own full learning-rate schedule. Its losses at the "
+    "two budgets convert a loss difference into training tokens. The confidence interval has the same level as that of "
+    "the difference, and its conservative end decides whether the activation saves time. actbench bench step measures "
+    "the time per step."
 )
 
 
@@ -25,41 +26,46 @@ class WorthFacts(TypedDict):
 
 
 def worth_facts(worth: Worth) -> WorthFacts:
-    """JSON data."""
+    """Returns the equivalent in training tokens as JSON data."""
     return WorthFacts(tokens_ratio=worth.ratio, at_least=worth.at_least, at_most=worth.at_most, shorter_runs=worth.runs)
 
 
 def worth_sentence(name: str, worth: Worth) -> str:
-    """As in "mine is worth 22 % [15, 30] more tokens here: it pays if a step is less than 15 % slower."."""
+    """Describes the equivalent of a gain or loss in training tokens, and the step time at which it saves time.
+
+    For example: "mine matches the baseline trained on at least 15% more tokens. Here it saves time if a step is less
+    than 15% slower."
+    """
     ratio, at_least, at_most = worth.ratio, worth.at_least, worth.at_most
+    matches = f"{name} matches the baseline trained on"
     if worth.verdict == "more" and at_least is not None:
-        surely = _percent(at_least)
-        pays = f"it pays if a step is less than {surely} % slower"
+        bound = _percent(at_least)
+        saves_time = f"Here it saves time if a step is less than {bound} slower"
         if ratio is None or at_most is None:
-            return f"{name} is worth at least {surely} % more tokens here: {pays}."
-        amount = f"{_percent(ratio)} % [{surely}, {_percent(at_most)}]"
-        return f"{name} is worth {amount} more tokens here: {pays}, and breaks even near {_percent(ratio)} %."
+            return f"{matches} at least {bound} more tokens. {saves_time}."
+        amount = f"{_percent(ratio)} more tokens (95% CI {bound} to {_percent(at_most)})"
+        return f"{matches} {amount}. {saves_time}, and breaks even near {_percent(ratio)}."
     if worth.verdict == "fewer" and at_most is not None:
-        surely = _percent(at_most)
-        pays = f"it pays only if a step takes at least {surely} % less time"
+        bound = _percent(at_most)
+        saves_time = f"Here it saves time only if a step takes at least {bound} less time"
         if ratio is None or at_least is None:
-            return f"{name} is worth at least {surely} % fewer tokens here: {pays}."
-        return f"{name} is worth {_percent(ratio)} % [{surely}, {_percent(at_least)}] fewer tokens here: {pays}."
+            return f"{matches} at least {bound} fewer tokens. {saves_time}."
+        return f"{matches} {_percent(ratio)} fewer tokens (95% CI {bound} to {_percent(at_least)}). {saves_time}."
     if at_least is not None and at_most is not None:
-        return f"{name} is worth between {_percent(at_least)} % fewer and {_percent(at_most)} % more tokens here."
-    return f"{name} has no worth in tokens that these runs can tell."
+        return f"{matches} between {_percent(at_least)} fewer and {_percent(at_most)} more tokens (95% CI)."
+    return f"{name} has no equivalent in training tokens that these runs can estimate."
 
 
 def _percent(ratio: float) -> str:
-    """By how many percent a ratio differs from 1, without a sign."""
+    """Formats how far a ratio is from 1 as an unsigned percentage, as in "22%"."""
     percent = 100 * abs(ratio - 1)
-    return f"{percent:.0f}" if percent >= 1 else f"{percent:.1f}"
+    return f"{percent:.0f}%" if percent >= 1 else f"{percent:.1f}%"
 
 
-def worths(family: ComparisonSet, shorter: ShorterRuns) -> dict[Comparison, Worth]:
-    """The worth of every pre-trained activation whose partner has its shorter runs."""
+def worths(comparison_set: ComparisonSet, shorter: ShorterRuns) -> dict[Comparison, Worth]:
+    """Returns the equivalent in training tokens of each pre-training comparison whose baseline has `shorter` runs."""
     by_comparison = {}
-    for comparison in family.pretraining:
+    for comparison in comparison_set.pretraining:
         if comparison.partner is None:
             continue
         worth = worth_of(comparison.variant, comparison.partner, comparison.difference, shorter)
@@ -74,5 +80,7 @@ def worth_table(by_comparison: Mapping[Comparison, Worth], baseline: str) -> Tab
     for comparison, worth in by_comparison.items():
         row = {**row_of(comparison), **worth_facts(worth), "_sentence": worth_sentence("It", worth)}
         rows.append(row)
-    columns = [MODEL, ACTIVATION, text("worth [95 %]", "_sentence")]
-    return Table.of("worth", f"What the difference to {baseline} is worth in tokens", columns, rows, [METHOD])
+    columns = [MODEL, ACTIVATION, text("equivalent", "_sentence")]
+    return Table.of(
+        "worth", f"The difference from {baseline}, as its equivalent in training tokens", columns, rows, [METHOD]
+    )
