@@ -1,4 +1,4 @@
-"""Exports runs, and the studies that made them, to a single archive, and imports them from one.
+"""Exports runs and their studies to a single archive, and imports such archives.
 
 An archive is a plain tar. SHA256SUMS comes first and lists every other file, so that `sha256sum -c SHA256SUMS` checks
 it without actbench; the folders of runs and studies follow. The same runs give identical bytes. Archives are
@@ -53,10 +53,10 @@ class Imported(TypedDict):
     """What an import did."""
 
     imported: list[str]  # the new runs
-    already_here: dict[str, list[str]]  # the other runs, each with the archive's files that it lacks
-    left_out: dict[str, list[str]]  # the recorded files that a new run came without
+    already_here: dict[str, list[str]]  # the runs that existed, each with the archive's files that it lacks
+    left_out: dict[str, list[str]]  # for each new run, the files in its manifest that the archive omits
     with_code: list[str]  # new runs with Python code, which is not executed until the user allows it
-    studies: dict[str, bool]  # the archive's, each with whether it was imported; another of its name is not replaced
+    studies: dict[str, bool]  # whether each study was imported; a different study of the same name is not replaced
 
 
 def export(
@@ -71,10 +71,11 @@ def export(
 ) -> Exported:
     """Writes finished runs to one archive atomically, after verifying every file against its manifest.
 
-    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Without
-    `keep_paths` it names none of the user's folders, and paths are relative to `here` or the working directory.
-    With the files of `studies`, failed runs are exported too, because they rule out verdicts. Raises BadInput for an
-    unfinished run, RunFailed for one whose files do not match its manifest.
+    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Unless
+    `keep_paths` is set, the user's folders are removed from all paths, which become relative to `here` or the working
+    directory. If `studies` has files, failed runs are exported too, because a failed run can rule out a verdict.
+
+    Raises BadInput for an unfinished run, and RunFailed for a run whose files do not match its manifest.
     """
     if output.suffix != ".tar":
         raise BadInput(Problem("the name must end in .tar", str(output)))
@@ -135,11 +136,9 @@ def _add(archive: tarfile.TarFile, name: str, content: Path | bytes) -> None:
 
 def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | bytes]:
     """A run's files by their name in the archive: recorded files, the manifest, and figures added later."""
-    names = {
-        *run.file_hashes,
-        "manifest.json" if run.manifest else "failure.json",
-    }  # a recorded file may be a link to another disk
+    names = {*run.file_hashes, "manifest.json" if run.manifest else "failure.json"}
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
+    # Symlinks are skipped only here. A file in the manifest may be a link to another disk, and is still exported.
     names |= {name for name in files_in(run.folder, excluded) if not (run.folder / name).is_symlink()}
     if run.manifest is None and (run.folder / "metrics.jsonl").is_file():
         names.add("metrics.jsonl")
@@ -159,7 +158,7 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
 
 
 def is_checkpoint(path: Path) -> bool:
-    """Whether a file is meant as a Trainer's checkpoint. torch saves a zip file that begins with data.pkl."""
+    """Whether the file looks like a Lightning checkpoint: named *.ckpt, or a zip file that begins with data.pkl."""
     if not path.is_file():
         return False
     with path.open("rb") as file:
@@ -170,7 +169,7 @@ def is_checkpoint(path: Path) -> bool:
 
 
 def import_archive(archive: Path, root: Path) -> Imported:
-    """Imports the runs of an archive, also a compressed one. On any problem, raises BadInput and imports none."""
+    """Imports the runs of an archive, which may be compressed. On any problem, raises BadInput and imports nothing."""
     if not archive.is_file():
         raise BadInput(Problem("is a folder, not an archive" if archive.is_dir() else "no such file", str(archive)))
     existed = root.exists()
@@ -212,7 +211,10 @@ def import_archive(archive: Path, root: Path) -> Imported:
 
 
 def _may_replace(existing: Path, unpacked: Path, archive: Path) -> bool:
-    """Whether the study is new here, or an earlier import of it. A study that has run in this folder is the user's."""
+    """Whether the archive's study may be written to `existing`: the folder is new, or holds an earlier import of it.
+
+    A study that has run in this folder belongs to the user, and is never replaced.
+    """
     try:
         incoming = set(read_json(unpacked / STUDY_RECORD)["runs"])
     except (BadInput, KeyError, TypeError):
@@ -257,10 +259,10 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
         raise _bad(archive, f"{member.name!r} collides with another name") from None
     except (tarfile.TarError, EOFError, ValueError, OverflowError, *DECOMPRESSION_ERRORS) as error:
         message = f"cannot be read as a tar file: {first_line(error).removesuffix(':')}"
-        raise _bad(archive, message, "it may have been cut short, or compressed with another program") from None
+        raise _bad(archive, message, "it may have been truncated, or compressed with another program") from None
     missing = sorted(sums.keys() - seen)
     if missing:
-        raise _bad(archive, f"{missing[0]} is missing", "it may have been cut short")
+        raise _bad(archive, f"{missing[0]} is missing", "it may have been truncated")
     if not sums:
         raise _bad(archive, "holds no runs")
     return sums
@@ -312,7 +314,7 @@ def _exists(existing: Path, unpacked: Path, archive: Path) -> bool:
 
 
 def _fingerprint(run: Run) -> object:
-    """What a finished run shares with its exports, whose records may have other paths."""
+    """Returns a value that is equal for a run and its exports, although an export may have rewritten its paths."""
     if run.manifest is None:
         return run.failure and (run.info["created"], message_without_folders(run.failure))
     hashes = {name: digest for name, digest in run.file_hashes.items() if name not in RECORDS}

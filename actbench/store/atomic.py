@@ -58,9 +58,10 @@ def new_folder(folder: Path) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def naming(path: Path) -> Iterator[None]:
-    """Raises a failure to write as an OSError with a file name, which that of a full disk lacks.
+    """Re-raises a failed write as an OSError that names `path`. The error from a full disk has no file name.
 
-    torch chains the OSError as the context; safetensors and tokenizers put its number in their message.
+    torch chains the OSError as the context of a RuntimeError. safetensors and tokenizers put the errno in their
+    message.
     """
     try:
         yield
@@ -88,7 +89,7 @@ def write_bytes(path: Path, data: bytes) -> None:
 
 
 def write_text(path: Path, text: str) -> None:
-    """Writes UTF-8 text atomically. The bytes of a file name in another encoding are escaped, as JSON does."""
+    """Writes UTF-8 text atomically. Undecodable bytes from a file name are written as backslash escapes, as in JSON."""
     write_bytes(path, text.encode(errors="backslashreplace"))
 
 

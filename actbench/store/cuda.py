@@ -1,4 +1,4 @@
-"""Finds out whether torch can use an NVIDIA GPU, for a run's record and for the choice of its device."""
+"""Checks whether torch can use an NVIDIA GPU. The answer goes into a run's record and decides its device."""
 
 import os
 
@@ -8,8 +8,8 @@ ASK_NVML = "PYTORCH_NVML_BASED_CUDA_CHECK"
 def has_cuda() -> bool:
     """Whether CUDA works. Afterwards, `torch.cuda.is_available()` gives the same answer.
 
-    Importing Lightning makes torch ask NVML instead of CUDA. NVML also lists a GPU whose driver is too old for this
-    build of torch, and whatever then tries to start CUDA fails, even in a run on the CPU.
+    Importing Lightning makes torch query NVML instead of CUDA. NVML also lists a GPU whose driver is too old for this
+    build of torch. Any code that then tries to initialise CUDA fails, even in a run on the CPU.
     """
     import torch
 

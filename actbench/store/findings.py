@@ -1,6 +1,6 @@
-"""The types of analysis.json, in which a run of `actbench analyze` keeps what it found.
+"""The types of analysis.json, which holds the results of an `actbench analyze` run.
 
-An analysis of a text also has the keys `text`, `sequences` and `tokens`.
+An analysis that reads a corpus also has the keys `text`, `sequences` and `tokens`.
 """
 
 from typing_extensions import TypedDict
@@ -13,33 +13,33 @@ class RankFindings(TypedDict):
 
 
 class SimilarityFindings(TypedDict):
-    cosines: list[list[float]]  # between a token's hidden states at every two depths, averaged over tokens
+    cosines: list[list[float]]  # cosine similarity of hidden states for each pair of depths, averaged over tokens
 
 
 class Distribution(TypedDict):
-    """The values that enter or leave an activation."""
+    """The distribution of an activation's inputs or outputs."""
 
     mean: float
     sd: float
-    below: float  # the share of values below the histogram's range
+    below: float  # the fraction of values below the histogram's range
     above: float
-    fractions: list[float]  # the share in each bin
+    fractions: list[float]  # the fraction of values in each bin
 
 
 class SlotActivity(TypedDict):
-    """The statistics of one slot; see `evaluation.inspection.measurements.activity`."""
+    """The statistics of one activation site; see `evaluation.inspection.measurements.activity`."""
 
     units: int
-    rows: int  # the tokens that reached it
+    rows: int  # the number of tokens that reached this site
     dead_share: float
     weak_share: float
-    zero_share: float  # of the outputs
+    zero_share: float  # the fraction of outputs that are zero
     inputs: Distribution
     outputs: Distribution
 
 
 class GradientNorms(TypedDict):
-    """The L2 norms of the gradient of a block's weights, and of its two parts."""
+    """The L2 norms of the weight gradients of a whole block, of its feed-forward part and of its attention."""
 
     block: float
     feed_forward: float
@@ -49,19 +49,19 @@ class GradientNorms(TypedDict):
 class ActivityFindings(TypedDict):
     slots: dict[str, SlotActivity]
     gradient_norms: dict[str, GradientNorms]  # by layer
-    edges: list[float]  # of the histograms' bins
+    edges: list[float]  # the histograms' bin edges
     scored_tokens: int
 
 
 class SlotUnits(TypedDict):
-    """One block; see `evaluation.inspection.units`."""
+    """The active neurons and max activation of one block; see `evaluation.inspection.units`."""
 
     units: int
-    share_needed: float
-    largest_input: float  # of the down projection, by magnitude
-    largest_arguments: list[float]  # of the activation, by magnitude: of its input, or of its gate and its value
+    share_needed: float  # the fraction of active neurons (CETT, at +1% perplexity)
+    largest_input: float  # max activation: the largest magnitude in the down projection's input
+    largest_arguments: list[float]  # the largest magnitude of the activation's input, or of its gate and its value
 
 
 class UnitsFindings(TypedDict):
     slots: dict[str, SlotUnits]
-    cett: float  # the relative error that the dropped units leave in each block's output
+    cett: float  # the relative error in each block's output that dropping the inactive neurons causes

@@ -28,7 +28,7 @@ COLUMNS = (
 ALIASES = {"val_loss": "loss", "validation_loss": "loss", "name": "model"}
 MISSING = object()
 NO_MANIFEST = "-"  # ends the stamp of an unfinished run
-READ_ERRORS = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # what a damaged record raises
+READ_ERRORS = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # raised by reading a damaged record
 
 
 Values = dict[str, object]  # by the keys that a user may type
@@ -68,7 +68,7 @@ class IndexRow:
         for part in (self.recipe, self.results):
             value = _dotted(part, key)
             if value is None:
-                default = None  # it is mentioned, but the other part may have a value
+                default = None  # the key exists here, but the other part may have a value for it
             elif value is not MISSING:
                 return value
         return default
@@ -85,7 +85,7 @@ def records(root: Path) -> tuple[list[IndexRow], dict[str, str]]:
             try:
                 row = IndexRow(root, name, stamp, *read_row(Run(root / name)))
             except READ_ERRORS as error:
-                if _stamp(f"{root}/{name}/run.json") is not None:  # else it was removed at this moment
+                if _stamp(f"{root}/{name}/run.json") is not None:  # otherwise the run has just been removed
                     damaged[name] = str(error) if isinstance(error, BadInput) else f"damaged: {error!r}"
                 continue
         table.append(row)
@@ -122,7 +122,7 @@ def read_row(run: Run) -> tuple[Values, Values, Values]:
 
 
 def flat(section: Mapping[str, object], above: str = "") -> Iterator[tuple[str, Any]]:
-    """The dotted keys of nested sections, with their values; an empty section is a value."""
+    """Yields the dotted keys of nested sections with their values. An empty section counts as a value."""
     for key, value in section.items():
         if isinstance(value, dict) and value:
             yield from flat(value, f"{above}{key}.")
@@ -131,7 +131,7 @@ def flat(section: Mapping[str, object], above: str = "") -> Iterator[tuple[str, 
 
 
 def changes(before: Mapping[str, object], now: Mapping[str, object]) -> dict[str, tuple[Any, Any]]:
-    """Both values of each dotted key in which nested sections differ; None where one lacks the key."""
+    """Returns (old value, new value) for each dotted key in which two nested sections differ. A missing key is None."""
     a, b = dict(flat(before)), dict(flat(now))
     return {key: (a.get(key), b.get(key)) for key in a | b if a.get(key) != b.get(key)}
 
@@ -147,16 +147,19 @@ def _dotted(section: Any, key: str) -> Any:
 def _stamps(root: Path) -> Iterator[tuple[str, str]]:
     """Each run's name and change stamp: the mtime, size and inode of run.json and manifest.json."""
     for name in subfolders(root):
-        of_info = _stamp(f"{root}/{name}/run.json")
-        if of_info is not None:
-            of_manifest = _stamp(f"{root}/{name}/manifest.json") or NO_MANIFEST
-            yield name, f"{of_info}/{of_manifest}"
+        info_stamp = _stamp(f"{root}/{name}/run.json")
+        if info_stamp is not None:
+            manifest_stamp = _stamp(f"{root}/{name}/manifest.json") or NO_MANIFEST
+            yield name, f"{info_stamp}/{manifest_stamp}"
 
 
 def _stamp(path: str) -> str | None:
-    """None if the file is missing; "unreadable" if stat fails, so that reading the file reports the error."""
+    """Returns a file's mtime, size and inode as a string, or None if the file is missing.
+
+    If stat fails otherwise, returns "unreadable", so that reading the file reports the error.
+    """
     try:
-        state = os.stat(path)  # noqa: PTH116 -- twice as fast as a Path's, and there are thousands
+        state = os.stat(path)  # noqa: PTH116 -- twice as fast as Path.stat, over thousands of runs
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError:
@@ -165,7 +168,7 @@ def _stamp(path: str) -> str | None:
 
 
 def _load(root: Path) -> dict[str, IndexRow]:
-    """Returns the cached rows by run; none where the index cannot be trusted."""
+    """Returns the cached rows by run id; empty if the index is missing, damaged or from another version."""
     try:
         header, _, body = (root / INDEX).read_bytes().partition(b"\n")
         if header != _header(body):

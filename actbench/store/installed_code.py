@@ -1,4 +1,4 @@
-"""Holds a run to the installed code that it was trained with. A run keeps no copy of a package."""
+"""Checks that an activation from an installed package has not changed since training. Runs keep no copy of packages."""
 
 from actbench.activations.custom.sources import installed_hash, is_updated
 from actbench.config.placement import placement, short_name, with_copied_files
@@ -6,7 +6,7 @@ from actbench.errors import BadInput, Problem
 from actbench.store.atomic import write_text
 from actbench.store.run import Run
 
-ACCEPTED = ".updated-code-accepted"  # in a run's folder: the hashes of the code that the user takes for the same
+ACCEPTED = ".updated-code-accepted"  # in a run's folder: the hashes of updated code that the user has accepted
 
 
 def check_installed_code(run: Run) -> None:

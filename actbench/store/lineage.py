@@ -1,4 +1,4 @@
-"""Finds the runs that a model was trained further from."""
+"""Finds the ancestors of a run that continued pre-training from another run."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,7 +21,7 @@ def lineage(run: Run) -> Iterator[Run]:
 
 
 def parent_of(recipe: Recipe, runs: Path) -> Run | None:
-    """Returns the run that the recipe starts from, if it still exists: in `runs`, or where it was."""
+    """Returns the run that the recipe starts from, if it still exists in `runs` or at its recorded path."""
     start = recipe.start
     if start is None:
         return None

@@ -1,7 +1,7 @@
-"""Takes the user's folders out of a run's record, for an export. The run's own files are not changed.
+"""Removes the user's folders from a run's records, for an export. The run's own files are not changed.
 
-A run's name, its pairs and its tables go by the hashes of its data, so a path in its record is only a label, or the
-place in which to look for a text again.
+This is safe because a run's name, pairing and tables depend on the hashes of its data. A path in its record is only a
+label, or the place where a corpus can be found again.
 """
 
 import hashlib
@@ -27,7 +27,7 @@ BETWEEN_PATHS = re.compile(r", (?=/|~/|\.\./)")
 
 @dataclass(frozen=True)
 class PublicRun(Run):
-    """A run as an export from the working directory `here` has it."""
+    """A view of a run with its paths shortened, as they would be in an export from the working directory `here`."""
 
     here: Path | None
 
@@ -45,7 +45,7 @@ class PublicRun(Run):
 
 
 def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
-    """The contents of those of a run's files that change: its records, and any manifest with their hashes."""
+    """Returns the new contents of the files that an export rewrites: the run's records, and its manifest's hashes."""
     changed = {}
     for name in RECORDS:
         if name not in run.file_hashes and (run.manifest or not (run.folder / name).is_file()):
@@ -69,7 +69,7 @@ def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
 
 
 def without_folders(data: Any, here: Path | None) -> Any:
-    """JSON data in which every path is relative to the working directory `here`, or else only the name of its file."""
+    """Returns the JSON data with every path made relative to `here`, or else reduced to its file name."""
     if isinstance(data, dict):
         return {key: value if key in USERS_TEXT else without_folders(value, here) for key, value in data.items()}
     if isinstance(data, list):
@@ -80,12 +80,12 @@ def without_folders(data: Any, here: Path | None) -> Any:
 
 
 def message_without_folders(message: str) -> str:
-    """An error's message, with only the name of each file that it gives by its full path."""
+    """Returns the error message with every absolute path reduced to its file name."""
     return FOLDERS_IN_TEXT.sub("", message)
 
 
 def names_home(content: Path | bytes) -> bool:
-    """Whether a file has a path into the user's home folder, as the code of an activation may."""
+    """Whether the content includes a path into the user's home folder, as an activation's source code might."""
     home = f"{Path.home()}/".encode()
     if isinstance(content, bytes):
         return home in content
@@ -101,7 +101,7 @@ def _shortened(text: str, here: Path | None) -> str:
         return text
     prefix, path = match[1] or "", Path(match[2]).expanduser()
     home = Path.home()
-    # From the home folder, or above it, any path is private.
+    # If `here` is the home folder or lies above it, even a relative path would reveal private folder names.
     if here is not None and not home.is_relative_to(here) and path.is_relative_to(here) and ".." not in path.parts:
         return f"{prefix}{path.relative_to(here)}"
     return prefix + ("~" if path == home else path.name)

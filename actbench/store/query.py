@@ -34,7 +34,7 @@ HINT = f"as in 'activation=raf and loss<4'; operators: {' '.join(OPERATORS)} ~"
 
 @dataclass(frozen=True)
 class Condition:
-    """A key, an operator and a value as they are typed; ~ is "contains"."""
+    """One comparison as typed: a key, an operator and a value. The operator ~ means "contains"."""
 
     key: str
     sign: str
@@ -60,7 +60,7 @@ class Condition:
         if self.sign == "~":
             return self.text in as_text(value)
         if self.sign in EQUALITY and isinstance(value, str):
-            # A day equals all its times, and a user's activation equals its name without the file.
+            # A date matches any time on that day, and a user's activation matches its name without the file.
             short = value[: len(self.text)] if self.key == "created" else in_file(value)
             return self._holds(is_equal=self.text in (value, short))
         operation = OPERATORS[self.sign]
@@ -81,16 +81,19 @@ class Condition:
         return {i for i, value in enumerate(values) if condition.matches(value)}
 
     def _as_spelt_in(self, values: set[str]) -> "Condition":
-        """The condition with an activation's name as the runs spell it, unless a run has it as it is typed."""
+        """Returns the condition with its activation name spelt as in the runs, unless a run has the typed spelling."""
         if self.key not in NAME_KEYS or self.text is None or self.text in map(in_file, values):
             return self
-        from actbench.activations.spelling import spelt_as  # its package would slow down every list of runs
+        from actbench.activations.spelling import spelt_as  # slow to import, and most listings do not need it
 
         name = spelt_as(self.text, values)
         return self if name == self.text else replace(self, typed=f"'{name}'")
 
     def _check(self, text: str, values: Sequence[Any]) -> None:
-        """Refuses a value that the key cannot have. With != it would select every run, also for `runs rm`."""
+        """Raises BadInput for a value that the key cannot have.
+
+        With !=, such a value would select every run, which is dangerous for `runs rm`.
+        """
         key = self.key
         types = set(map(type, values))
         if types and types <= {int, float} and self.number is None:

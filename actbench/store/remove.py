@@ -1,7 +1,7 @@
-"""Removing runs so that a kill at any moment leaves each run whole or gone.
+"""Removes runs so that, if the process is killed at any moment, each run is either intact or gone.
 
-A run is atomically renamed to a hidden name and then deleted. Whatever a killed process leaves under such a name is
-deleted the next time.
+A run is atomically renamed to a hidden name and then deleted. Anything that a killed process leaves under such a name
+is deleted the next time.
 """
 
 import contextlib
@@ -68,9 +68,10 @@ def remove(run: Run) -> None:
         return
     hidden = run.folder.with_name(f"{REMOVED}{run.id}-{secrets.token_hex(4)}")
     lock = lock_of(run.folder)
-    is_usable = not Path(lock.lock_file).is_symlink() and not Path(lock.lock_file).is_dir()  # else nobody holds it
+    # otherwise no process can hold it
+    is_usable = not Path(lock.lock_file).is_symlink() and not Path(lock.lock_file).is_dir()
     try:
-        with lock.acquire(timeout=0) if is_usable else contextlib.nullcontext():  # no one can begin to train it now
+        with lock.acquire(timeout=0) if is_usable else contextlib.nullcontext():  # blocks any new training
             run.folder.rename(hidden)
     except Timeout:
         raise BadInput(_running(run)) from None

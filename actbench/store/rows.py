@@ -16,14 +16,14 @@ class AtStep(TypedDict):
 
 
 class Clock(TypedDict):
-    """What pre-training has spent by a step."""
+    """The tokens and seconds that pre-training has used up to a step."""
 
     tokens: Number
     seconds: Number
 
 
 class RouterLosses(TypedDict, total=False):
-    """Only a mixture of experts has them."""
+    """The auxiliary losses of a mixture of experts. Dense models have none."""
 
     load_balance: float
     router_z: float
@@ -40,7 +40,7 @@ class TrainRow(AtStep, Clock, RouterLosses):
 
 
 class RouterStatistics(RouterLosses, total=False):
-    """Only a mixture of experts has them; see `nn.moe.router.model_statistics`."""
+    """The router statistics of a mixture of experts; see `nn.moe.router.model_statistics`. Dense models have none."""
 
     router_entropy: float
     busiest_expert: float
@@ -49,12 +49,12 @@ class RouterStatistics(RouterLosses, total=False):
 
 
 class ValidationRow(AtStep, Clock, RouterStatistics):
-    """The loss on held-out text."""
+    """The loss on the validation data."""
 
     kind: Literal["validation"]
     loss: Number
     perplexity: NotRequired[float]
-    accuracy: NotRequired[float]  # of associative recall
+    accuracy: NotRequired[float]  # only for associative recall
 
 
 class ValidationSetRow(AtStep, Clock, SetLoss):
@@ -81,7 +81,7 @@ class EpochRow(AtStep):
 
 
 class CoefficientValues(TypedDict):
-    """The activations' coefficients and their gradients, by slot."""
+    """The activations' coefficients and their gradients, by activation site."""
 
     values: dict[str, Coefficients]
     gradients: NotRequired[dict[str, Coefficients]]

@@ -30,14 +30,14 @@ if TYPE_CHECKING:
 
     from actbench.config import Recipe
 
-FORMAT = 1  # of a run's folder; part of every run's identity
+FORMAT = 1  # the version of the run folder's layout; part of every run's identity
 FINDINGS = "analysis.json"  # in the folder of a run that is an analysis
-LEFT_OUT = "left_out.json"  # in an imported run's folder: what its archive came without
-LISTED = 6  # runs in a hint
+LEFT_OUT = "left_out.json"  # in an imported run's folder: the files that its archive omitted
+LISTED = 6  # the maximum number of runs that a hint lists
 
 T = TypeVar("T")
 Status = Literal["finished", "running", "failed", "interrupted"]
-HELD_OUT = "held-out documents"  # the text of an evaluation that was given none
+HELD_OUT = "held-out documents"  # the corpus name of an evaluation that was given no corpus
 
 
 def identity_hash(identity: Mapping[str, object]) -> str:
@@ -64,7 +64,7 @@ class Run:
 
     @cached_property
     def info(self) -> schema.RunInfo:
-        """run.json."""
+        """The contents of run.json."""
         path = self.folder / "run.json"
         info = schema.check(self._json(path), schema.RunInfo, str(path))
         schema.require(info, schema.KEYS_OF_KIND[info["kind"]], str(path))
@@ -81,7 +81,7 @@ class Run:
     def _manifest(self) -> schema.Manifest:
         path = self.folder / "manifest.json"
         manifest = schema.check(self._json(path), schema.Manifest, str(path))
-        digest = manifest.pop("sha256", None)  # older ones have none
+        digest = manifest.pop("sha256", None)  # older manifests have none
         if digest is not None and digest != data_sha256(manifest):
             raise self._damaged(path)
         return manifest
@@ -92,9 +92,9 @@ class Run:
         return self.manifest["files"] if self.manifest else {}
 
     def file(self, name: str) -> Path:
-        """The path of one of the run's files, verified against the manifest if the run is finished.
+        """Returns the path of one of the run's files, verified against the manifest if the run is finished.
 
-        An activation's file is verified together with the files that were kept for it.
+        An activation's source file is verified together with the other files that were copied with it.
         """
         if name.startswith("activation-") and "/" in name:
             folder = name.partition("/")[0]
@@ -116,7 +116,7 @@ class Run:
         return path
 
     def read(self, name: str, shape: type[T]) -> T:
-        """Returns the data of one of its JSON files, which must be of the type `shape`."""
+        """Returns the data of one of the run's JSON files, validated against the type `shape`."""
         data = schema.check(self._json(self.folder / name), shape, str(self.folder / name))
         self.file(name)
         return data
@@ -143,12 +143,12 @@ class Run:
 
     @property
     def measure(self) -> schema.Measure:
-        """What it measured. That is its kind, unless it is an import, a transfer test or a zero-shot evaluation."""
+        """What the run measured. This equals `kind`, except for imports, transfer tests and zero-shot evaluations."""
         return "import" if self.imported else self.info.get("measure", self.kind)
 
     @property
     def task(self) -> str | None:
-        """The name of the task that it was fine-tuned or tested on, if there is one."""
+        """The name of the task that the run was fine-tuned or tested on, if any."""
         return self.info["task"]["name"] if "task" in self.info else None
 
     @cached_property
@@ -163,15 +163,15 @@ class Run:
 
     @property
     def scores(self) -> dict[str, schema.Scores]:
-        """A finished run's scores on its task, by evaluation set and metric. A zero-shot task has the one set ""."""
+        """A finished run's scores on its task, by evaluation set and metric. A zero-shot task has a single set, ""."""
         scores = self.summary["scores"]
         return cast(dict[str, schema.Scores], {"": scores} if self.measure == "zero-shot" else scores)
 
     @cached_property
     def recipe(self) -> Recipe:
-        """The recipe; a user's activation refers to the run's copy of its file.
+        """The run's recipe. A user's activation in it refers to the run's copy of the source file.
 
-        Raises BadInput for one that another version of actbench recorded.
+        Raises BadInput if the recipe was recorded by an incompatible version of actbench.
         """
         from actbench.config.reading.resolve import read_recorded
 
@@ -179,13 +179,13 @@ class Run:
 
     @property
     def activation(self) -> str:
-        """The registered name of the model's activation; of a model without feed-forward blocks, its attention."""
+        """The registered name of the model's activation, or of its attention if it has no feed-forward blocks."""
         model = self.info["recipe"]["model"]
         return model["attention"] if model.get("layout") == "hybrid" else model["activation"]["name"]
 
     @property
     def imported(self) -> bool:
-        """Whether it is a published checkpoint: a pre-training run without training, losses and times."""
+        """Whether the run is an imported published checkpoint: a pre-training run with no training, losses or times."""
         return "origin" in self.info
 
     @property
@@ -206,7 +206,7 @@ class Run:
         """The pre-training run at the root of this run's lineage, or else the earliest readable ancestor."""
         try:
             parent = replace(self, folder=self.folder.parent / self.info.get("parent", self.id))
-            # A run's ID begins with its parent's. Requiring a shorter one rules out a circle.
+            # A run's ID begins with its parent's. Requiring a shorter one rules out a cycle.
             if len(parent.id) < len(self.id) and parent.info:
                 return parent.pretraining
         except BadInput:
@@ -230,17 +230,17 @@ class Run:
 
     @property
     def answers_constantly(self) -> bool:
-        """Whether a finished run gave every example of a set the same answer, so that its score is a constant's."""
+        """Whether the finished run predicted the same answer for every example of an evaluation set."""
         return any(self.summary.get("constant_answer", {}).values())
 
     @property
     def is_training(self) -> bool:
-        """Whether it is a pre-training or a fine-tuning, and not a measurement of one."""
+        """Whether the run is a pre-training or fine-tuning run, as opposed to an evaluation or an analysis."""
         return self.kind in ("pretrain", "finetune")
 
     @property
     def diverged(self) -> bool:
-        """Whether it failed on non-finite values, which a retry would repeat, rather than on a machine fault."""
+        """Whether the run failed on non-finite values, which a retry would repeat, rather than on a machine fault."""
         if not (self.folder / "failure.json").exists():
             return False
         failure = self.read("failure.json", schema.Failure)
@@ -250,12 +250,12 @@ class Run:
 
     @property
     def leaked(self) -> bool:
-        """Whether it failed because its predictions depended on later tokens."""
+        """Whether the run failed because its predictions depended on future tokens."""
         exists = (self.folder / "failure.json").exists()
         return exists and self.read("failure.json", schema.Failure).get("leaked", False)
 
     def metrics(self) -> list[Row]:
-        """The rows of metrics.jsonl in order. A torn last line, left by a kill in mid-write, is left out."""
+        """The rows of metrics.jsonl in order. An incomplete last line, left by a kill during a write, is skipped."""
         rows = list(read_rows(self.folder / "metrics.jsonl"))
         self.file("metrics.jsonl")
         return rows
@@ -269,7 +269,7 @@ class Run:
         return [name for name in self.file_hashes if name in omitted and not (self.folder / name).exists()]
 
     def damaged_files(self) -> list[str]:
-        """Names of files whose content is not what the manifest recorded, without those that were left out."""
+        """Names of the files that do not match the manifest, except those that the run's archive omitted."""
         left_out = self.left_out
         damaged = []
         for name, digest in self.file_hashes.items():
@@ -297,7 +297,7 @@ def _has(path: os.DirEntry[str] | Path, test: Literal["is_dir", "is_file"]) -> b
 
 
 def list_runs(root: Path) -> list[Run]:
-    """All runs under `root`, by name; without those that this user may not read."""
+    """Returns all runs under `root`, sorted by name. Skips runs that this user is not allowed to read."""
     return [Run(root / name) for name in subfolders(root) if _has(root / name / "run.json", "is_file")]
 
 

@@ -1,7 +1,7 @@
-"""The types of a run's JSON files; rows.py has those of metrics.jsonl.
+"""The types of a run's JSON files. rows.py has the types of metrics.jsonl.
 
-mypy checks the code against them, and `check` checks the files. A key is optional if only some runs have it: those of
-one kind, or those of later versions. A file may have further keys, which no code reads by name.
+mypy checks the code against these types, and `check` validates the files. A key is optional if only runs of one kind,
+or only runs of later versions, have it. A file may have further keys, which no code reads by name.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -9,14 +9,14 @@ from functools import lru_cache
 from typing import Annotated, Any, Literal, NotRequired, TypeVar, cast
 
 from pydantic import Field, SkipValidation, TypeAdapter, ValidationError
-from typing_extensions import TypedDict  # pydantic takes no other before Python 3.12
+from typing_extensions import TypedDict  # pydantic requires this one before Python 3.12
 
 from actbench.errors import BadInput, Problem
 
 T = TypeVar("T")
 
 Kind = Literal["pretrain", "finetune", "evaluate", "analyze"]
-# What a run measured. That tells apart the kinds of pre-training and of evaluation; "evaluate" is the loss on a text.
+# What a run measured. This refines `Kind` for pre-training and evaluation; "evaluate" is the loss on a corpus.
 Measure = Literal["pretrain", "import", "finetune", "evaluate", "transfer", "zero-shot", "analyze"]
 
 Integer = Annotated[int, Field(ge=-(2**63), lt=2**63)]
@@ -24,7 +24,7 @@ Number = Annotated[float, Field(allow_inf_nan=False)]
 Scores = dict[str, Number]  # by metric
 Settings = dict[str, bool | int | Number | str | None]  # a dump of config.FinetuneSettings
 Coefficients = dict[str, Any]  # by the name of an activation's parameter: nested lists, or statistics of many numbers
-Ranks = dict[str, dict[str, Scores]]  # by slot, matrix and measure of rank
+Ranks = dict[str, dict[str, Scores]]  # by activation site, weight matrix and measure of rank
 
 
 # run.json
@@ -60,7 +60,7 @@ class StartRecord(TypedDict):
 
 
 class RecipeRecord(TypedDict):
-    """The keys of a recipe that can be read in a run of any version. `Run.recipe` has all, but is slow to import."""
+    """The recipe keys that can be read from a run of any version. `Run.recipe` has all keys, but is slow to import."""
 
     name: str
     seed: Integer
@@ -80,28 +80,28 @@ class Hashed(TypedDict):
 
 
 class DataRecord(Hashed, total=False):
-    """What a run learned from or was measured on. Each source of data adds facts of its own."""
+    """The data that a run was trained or evaluated on. Each data source adds its own keys."""
 
-    # Of pre-training.
+    # Pre-training.
     vocabulary_size: int
     parts: list[MixturePart]
     validation_sets: Mapping[str, Hashed]
-    # Of a Trainer's checkpoint that is not the result of its recipe: why not. `hash` then covers both of these.
+    # An imported Lightning checkpoint that deviates from its recipe: the deviations. `hash` then covers both keys.
     departures: list[str]
     tokens_hash: str
-    # Of a measurement on a text: its name.
+    # An evaluation or analysis on a corpus: the name of the corpus.
     text: str
-    # Of a task.
+    # Task data.
     source: str
     subset: bool
-    # Of a transfer test.
-    learned: str
+    # Transfer tests.
+    learned: str  # the task that the model was fine-tuned on
     test: str
     file: str
     without_label: int
     without_answer: int
-    trained_rows: int  # those that the run was fine-tuned on
-    # Of a zero-shot task: `of` is the size of the published set, if that is known.
+    trained_rows: int  # the number of test rows that the model was also fine-tuned on
+    # Zero-shot tasks. `of` is the size of the published set, if that is known.
     items: int
     of: int | None
     shots: int | None
@@ -113,7 +113,7 @@ class ModelSize(TypedDict):
     """The parameters and FLOPs of a model; see `nn.size.size`."""
 
     parameters: Integer
-    active_parameters: NotRequired[Integer]  # of a mixture of experts
+    active_parameters: NotRequired[Integer]  # only for a mixture of experts
     non_embedding_parameters: NotRequired[Integer]
     activation_parameters: Integer
     d_ff: NotRequired[int | list[int]]
@@ -135,8 +135,8 @@ class HardwareRecord(TypedDict):
     deterministic: NotRequired[bool]
     fused_dropout: NotRequired[bool]
     compile_failed: NotRequired[bool]
-    pieces: NotRequired[int]
-    batch_size: NotRequired[int]  # of a zero-shot evaluation
+    pieces: NotRequired[int]  # the number of splits of each micro-batch, to fit into memory
+    batch_size: NotRequired[int]  # only for a zero-shot evaluation
 
 
 class Environment(TypedDict, total=False):
@@ -168,7 +168,8 @@ class EncoderSize(TypedDict):
     length: int
 
 
-# Where an imported checkpoint is from. `new` are the parts that it lacked. A class cannot have the key "from".
+# The source of an imported checkpoint. `new` lists the parts that the checkpoint lacked. This uses the functional
+# syntax because a class cannot have the key "from".
 Origin = TypedDict(
     "Origin",
     {
@@ -188,14 +189,14 @@ class Description(TypedDict):
 
     kind: Kind
     recipe: RecipeRecord
-    code: NotRequired[dict[str, str]]  # the hash of a user's activation, by slot
+    code: NotRequired[dict[str, str]]  # the hash of a user's activation, by activation site
     data: DataRecord
     model: ModelSize
     hardware: HardwareRecord
     environment: Environment
     origin: NotRequired[Origin]
-    swapped: NotRequired[bool]  # of further training: whether it, or a run before it, changed an activation
-    parent: NotRequired[str]  # the ID of the run that it fine-tuned or measured
+    swapped: NotRequired[bool]  # continued pre-training: whether this run or an ancestor changed an activation
+    parent: NotRequired[str]  # the ID of the run that was fine-tuned or measured
     measure: NotRequired[Literal["transfer", "zero-shot"]]
     task: NotRequired[TaskRecord]
     finetune: NotRequired[Settings]
@@ -225,7 +226,7 @@ KEYS_OF_KIND: dict[Kind, tuple[str, ...]] = {
 
 
 class Headline(TypedDict):
-    """The one number that stands for a run; None if it is not finite."""
+    """A run's main metric. `value` is None if it is not finite."""
 
     metric: str
     value: Number | None
@@ -238,23 +239,23 @@ class SetLoss(TypedDict):
     perplexity: Number | None
 
 
-MANY_CUT = 0.05  # from this share of a set's examples on, a summary's `truncated` gets a warning
+MANY_CUT = 0.05  # warn if at least this fraction of a set's examples is truncated
 
 
 class Summary(TypedDict, total=False):
     """A finished run's results. `KEYS_OF_MEASURE` says which of them each kind of run must have."""
 
     seconds: Number
-    # Of pre-training.
+    # Pre-training.
     steps: Integer
     tokens: Integer
     train_loss: Number
     validation_loss: Number
     validation_perplexity: Number
-    validation_accuracy: Number  # of associative recall
+    validation_accuracy: Number  # only for associative recall
     validation_sets: dict[str, SetLoss]
     unigram_loss: Number
-    tokens_per_second: Number  # of all devices together
+    tokens_per_second: Number  # summed over all devices
     peak_memory_bytes: Integer  # the maximum over processes
     parameters: Integer
     active_parameters: Integer
@@ -262,17 +263,17 @@ class Summary(TypedDict, total=False):
     mixture: Mapping[str, object]
     mfu: Number
     peak: Mapping[str, object]
-    # Of an imported checkpoint: how far another activation moved its logits.
+    # An imported checkpoint: how much swapping the activation changed its logits.
     swap: Scores | None
-    # Of every run that has a parent.
+    # Every run that has a parent.
     headline: Headline
-    # Of a task. Zero-shot scores are by metric, the others by evaluation set and metric: see `Run.scores`.
+    # Tasks. Zero-shot scores are by metric, and the others by evaluation set and metric: see `Run.scores`.
     task: str
     scores: dict[str, Scores] | Scores
-    # Of fine-tuning and of a transfer test.
-    truncated: Scores  # the share of the examples that are cut, by evaluation set; of a fine-tuning also "train"
+    # Fine-tuning and transfer tests.
+    truncated: Scores  # the fraction of truncated examples, by evaluation set; fine-tuning adds "train"
     constant_answer: dict[str, bool]  # by evaluation set: whether the model gives every example the same answer
-    # Of fine-tuning.
+    # Fine-tuning.
     selection: Number | None
     epochs: int
     best_epoch: int
@@ -280,28 +281,29 @@ class Summary(TypedDict, total=False):
     trained_parameters: int
     trained_parameters_without_head: int
     null_threshold: float
-    # Of a transfer test.
+    # Transfer tests.
     examples: Integer
-    # Of a zero-shot task.
+    # Zero-shot tasks.
     standard_errors: dict[str, Number | None]
     items: Integer
-    bits_per_byte_error: Number | None  # the standard error of `bits_per_byte`, which is that of the right answers
-    cut_items: int  # those with a request that is longer than the model's window; the next two count requests
+    bits_per_byte_error: Number | None  # the standard error of `bits_per_byte`, measured on the correct answers
+    cut_items: int  # items with a request longer than the context window; the next two keys count requests
     cut_contexts: int
     split_continuations: int
     paradigms: Mapping[str, object]
-    # Of a text.
+    # Evaluation on a corpus.
     text: str
     loss: Number
     perplexity: Number | None
-    length: int  # tokens in a sequence
+    length: int  # tokens per sequence
     scored_tokens: int
     text_tokens: int
     bits_per_byte: Number | None
     word_perplexity: Number | None
-    tokenizer_drops: list[str]  # why there are no bits per byte, as "case"; also of a zero-shot evaluation
-    unknown_share: float  # of the text, which the tokenizer does not know
-    trained_share: float | None  # of the text, which the model was trained on; None if that is not known
+    # What the tokenizer discards, such as "case", which rules out bits per byte. Zero-shot runs have this key too.
+    tokenizer_drops: list[str]
+    unknown_share: float  # the fraction of the corpus that the tokenizer does not know
+    trained_share: float | None  # the fraction of the corpus that the model was trained on; None if unknown
 
 
 KEYS_OF_MEASURE: dict[Measure, tuple[str, ...]] = {
@@ -322,24 +324,25 @@ class Manifest(TypedDict):
     format: NotRequired[int]
     id: NotRequired[str]
     finished: NotRequired[str]
-    summary: SkipValidation[Summary]  # `Run.summary` checks it, so that a run with a damaged one can be removed
-    files: dict[str, str]  # the sha256 of each
-    sha256: NotRequired[str]  # of the other keys
+    # `Run.summary` validates this later, so that a run with a damaged summary can still be removed.
+    summary: SkipValidation[Summary]
+    files: dict[str, str]  # the sha256 of each file, by name
+    sha256: NotRequired[str]  # the hash of the manifest's other keys
 
 
 # The other files.
 
 
 class Slot(TypedDict):
-    """A place in the model that holds an activation, with its coefficients before and after training."""
+    """An activation site, such as a layer or the pooler, with its coefficients before and after training."""
 
     name: str
     activation: Named
     width: NotRequired[int]
     initial: Coefficients
     final: Coefficients
-    formula: NotRequired[str]  # of a user's activation, so that a report need not run its code
-    lr_multiplier: NotRequired[Number]  # likewise
+    formula: NotRequired[str]  # stored for a user's activation, so that a report need not run its code
+    lr_multiplier: NotRequired[Number]  # stored for the same reason
 
 
 class Activations(TypedDict):
@@ -351,7 +354,7 @@ class Activations(TypedDict):
 class Failure(TypedDict):
     """failure.json."""
 
-    failed: NotRequired[str]  # when
+    failed: NotRequired[str]  # the time of the failure
     reason: str
     diverged: NotRequired[bool]
     leaked: NotRequired[bool]
@@ -382,7 +385,7 @@ def require(data: Mapping[str, object], keys: Iterable[str], where: str) -> None
 
 
 def data_record(data_hash: str, facts: Mapping[str, object]) -> DataRecord:
-    """Returns the `data` section of run.json. `facts` are those that the source of the data reports."""
+    """Returns the `data` section of run.json. `facts` are the keys that the data source reports about itself."""
     return cast(DataRecord, {"hash": data_hash, **facts})
 
 

@@ -1,4 +1,4 @@
-"""Writing a run's folder: claim it, append metrics, and commit it with a manifest."""
+"""Writes a run's folder: locks it, appends metrics, and commits it with a manifest."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders
 LOCK_TIMEOUT_S = 1.0  # a status check holds the run's lock briefly
 UNRECORDED = ("checkpoints", *JOURNALS, "manifest.json", "failure.json", LEFT_OUT)
 SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py", "activation-*/**/*")
-RECORDS = ("run.json", "recipe.yaml", FINDINGS)  # the files in which a run notes paths
+RECORDS = ("run.json", "recipe.yaml", FINDINGS)  # the files in which a run records paths
 START_OVER = "remove the run's folder to start over"
 LIBRARIES = ("torch", "lightning", "tokenizers", "datasets", "numpy", "scipy", "safetensors")
 
 
 @contextlib.contextmanager
 def claim(folder: Path) -> Iterator[RunWriter]:
-    """Makes the folder and holds its lock. Raises BadInput when another process trains into it."""
+    """Creates the folder and holds its lock. Raises BadInput if another process is training into it."""
     from filelock import Timeout
 
     folder.mkdir(parents=True, exist_ok=True)
@@ -47,7 +47,7 @@ def claim(folder: Path) -> Iterator[RunWriter]:
     except Timeout:
         raise BadInput(Problem(f"another process is training {folder}", hint="wait for it, or stop it first")) from None
     try:
-        for leftover in folder.rglob(".*.partial"):  # of a process killed in mid-write
+        for leftover in folder.rglob(".*.partial"):  # left by a process that was killed during a write
             leftover.unlink()
         yield RunWriter(folder)
     finally:
@@ -55,7 +55,7 @@ def claim(folder: Path) -> Iterator[RunWriter]:
 
 
 class RunWriter:
-    """The one process that may write a run's folder."""
+    """Writes a run's folder. Only the process that holds the folder's lock may write to it; see `claim`."""
 
     def __init__(self, folder: Path):
         self.folder = folder
@@ -63,7 +63,7 @@ class RunWriter:
         self.metrics_path = folder / "metrics.jsonl"
 
     def describe(self, info: Description) -> None:
-        """Writes run.json: what the run is, before it starts."""
+        """Writes run.json, which describes the run before it starts."""
         record: RunInfo = {"format": FORMAT, "id": self.folder.name, "created": _now(), **info}
         write_json(self.folder / "run.json", record)
 
@@ -98,9 +98,10 @@ class RunWriter:
             raise BadInput(problems)
 
     def keep_metrics_until(self, step: int, seal: Mapping[str, tuple[int, str]] | None = None) -> None:
-        """Drops the rows a resumed run will write again: those past `step`, and a torn last line.
+        """Drops the rows that a resumed run will write again: those after `step`, and an incomplete last line.
 
-        Given that checkpoint's seal, truncates to the sealed size, which also drops anything a power cut corrupted.
+        If the checkpoint's `seal` is given, truncates the file to the size recorded there. That also drops anything
+        that a power cut has corrupted.
         """
         if seal is not None:
             size, _ = seal[self.metrics_path.name]
@@ -114,7 +115,7 @@ class RunWriter:
         (self.folder / "failure.json").unlink(missing_ok=True)
 
     def fail(self, reason: str, *, diverged: bool = False, leaked: bool = False) -> None:
-        """Records why the run could not finish, and whether it has diverged or has seen later tokens."""
+        """Records why the run could not finish, and whether it diverged or leaked information from future tokens."""
         failure = Failure(failed=_now(), reason=reason, diverged=diverged, leaked=leaked)
         write_json(self.folder / "failure.json", failure)
 
@@ -144,7 +145,7 @@ class PlannedRun(ABC):
     @property
     @abstractmethod
     def folder(self) -> Path:
-        """Its folder, whose name ends in a hash of everything that the result depends on."""
+        """The run's folder, whose name ends in a hash of everything that the result depends on."""
 
     @property
     def run(self) -> Run:

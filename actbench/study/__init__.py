@@ -1,4 +1,4 @@
-"""Loads and runs studies. A study file specifies many runs, their follow-ups and a baseline."""
+"""Loads and runs studies. A study file specifies many pre-training runs, their downstream jobs and a baseline."""
 
 from actbench.study.file import LoadedStudy, load_study
 from actbench.study.graph import Graph, open_study, plan_graph

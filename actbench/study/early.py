@@ -1,4 +1,4 @@
-"""The verdicts that are known before a study has ended."""
+"""Computes the verdicts that can be shown while a study is still running."""
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
@@ -17,62 +17,65 @@ from actbench.study.tasks import Task
 
 
 def verdicts_of_model(graph: Graph, model: str, statements: Sequence[Statement]) -> Table:
-    """The verdicts on one model's pre-training, and on the claims that are about it alone."""
+    """Returns the verdicts on one model's pre-training runs, and on the claims that involve no other model."""
     nodes = [node for node in graph.nodes if node.model == model and node.best is not None]
-    family = _family(graph, [node for node in nodes if (node.run.folder / "run.json").is_file()], statements)
+    family = _comparison_set(graph, [node for node in nodes if (node.run.folder / "run.json").is_file()], statements)
     claims = [claim_text(claim, family, statements) for claim in _claims_on(graph, model)]
-    # The table is provisional while other runs may add tests, which are corrected together with these.
+    # The table is provisional while unfinished runs can add tests, because those change the multiple-test correction.
     n_to_come = sum(len(node.follow_ups) + (node.run.manifest is None) for node in nodes)
     table = verdicts_table(family, claims, n_to_come, worth={}, is_last=False)
-    of_models = [long for long, short in graph.study.first_looks.items() if short == model]
-    if of_models:
-        return replace(table, title=f"A first look at {join(of_models)}, from short runs. {table.title}")
+    long_models = [long for long, short in graph.study.first_looks.items() if short == model]
+    if long_models:
+        return replace(table, title=f"Early result for {join(long_models)}, from short runs. {table.title}")
     return table
 
 
 def verdicts_decided_by(task: Task, graph: Graph, under_way: Collection[str], statements: Sequence[Statement]) -> Table:
-    """The verdicts on the claims whose last run this task has finished, while other runs of the model go on."""
+    """Returns the verdicts on the claims whose last run `task` has just finished.
+
+    Other runs of the model may still be training. `under_way` holds the ids of the runs that have not ended.
+    """
     if task.recipe is None:
         return claims_table([])
     model = task.recipe.name
-    of_model = [node for node in graph.nodes if node.model == model]
+    model_nodes = [node for node in graph.nodes if node.model == model]
 
     def is_finished(node: Node) -> bool:
         return node.best is not None and node.run.id not in under_way and node.run.manifest is not None
 
     decided = []
     for claim in _claims_on(graph, model):
-        if preregistered_at(claim, statements) is None:  # it is corrected together with tests that are still to come
+        if preregistered_at(claim, statements) is None:  # its correction depends on tests that are still to come
             continue
-        sides = _sides(claim, graph.study.baseline_of(model))
-        needed = [node for node in of_model if node.activation in sides]
+        activations = _compared_activations(claim, graph.study.baseline_of(model))
+        needed = [node for node in model_nodes if node.activation in activations]
         if any(node.run.id in task.run_ids for node in needed) and all(map(is_finished, needed)):
-            family = _family(graph, list(filter(is_finished, of_model)), statements)
+            family = _comparison_set(graph, list(filter(is_finished, model_nodes)), statements)
             decided.append(claim_text(claim, family, statements))
     return claims_table([text for text in decided if text.verdict != "cannot be judged"], is_last=False)
 
 
 def _claims_on(graph: Graph, model: str) -> list[Claim]:
-    """The claims on this model's pre-training that need no other model."""
+    """Returns the claims about this model's pre-training that involve no other model."""
     is_only_model = all(node.model == model or node.shortens for node in graph.nodes)
     names = (model, None) if is_only_model else (model,)
     return [claim for claim in graph.study.all_claims if claim.model in names and claim.is_on_pretraining]
 
 
-def _sides(claim: Claim, baseline: str) -> set[str]:
-    """The activations whose runs decide the claim."""
+def _compared_activations(claim: Claim, baseline: str) -> set[str]:
+    """Returns the activations whose runs are needed to judge the claim."""
     labels = [claim.activation] if claim.about == "shapes" else [claim.activation, claim.against or baseline]
     return {short_name(activation_in_label(label)) for label in labels}
 
 
-def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]) -> ComparisonSet:
+def _comparison_set(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]) -> ComparisonSet:
     study = graph.study
     text = StudyText(study.title, study.about, study.all_claims, study.comparisons, tuple(statements))
     control_models = {study.controls.get(node.model) for node in nodes}
-    of_controls = [
+    control_nodes = [
         node for node in graph.nodes if node.model in control_models and node.best is not None and node.run.manifest
     ]
-    runs = graph.compared(node.run for node in (*nodes, *of_controls))
+    runs = graph.compared(node.run for node in (*nodes, *control_nodes))
     tuning_runs = [run for grid in graph.grids for run in grid]
     stated, controls = study.comparisons, study.controls
     return compare_runs(

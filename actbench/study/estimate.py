@@ -28,15 +28,15 @@ from actbench.training.runtime.footprint import parameters as count_parameters
 
 BYTES_PER_PARAMETER = 16  # the weights, and the checkpoint's weights and two moments, in fp32
 BYTES_PER_WEIGHT = 4
-SMALL_RUN_BYTES = 400_000  # a fine-tuning's or an evaluation's files
+SMALL_RUN_BYTES = 400_000  # the files of a fine-tuning or evaluation run
 SAME_SIZE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
 ON_HUB = "not downloaded"
 # The sources of a time estimate, from most to least reliable.
 BASES = {
-    "measured": "as long as finished runs of a model of this size and activation took on this machine.",
-    "measured with another activation": "as long as finished runs of a model of this size took on this machine.",
-    "unknown": "no comparable run has finished on this machine. Finish a short one, and plan again.",
-    ON_HUB: "the corpus is on the hub, so its epochs are not known yet. study run downloads it.",
+    "measured": "based on this machine's finished runs with the same model size and activation.",
+    "measured with another activation": "based on this machine's finished runs with the same model size.",
+    "unknown": "no comparable run has finished on this machine. Finish a short run, then plan again.",
+    ON_HUB: "the corpus is on the hub, so the number of epochs is not known yet. study run downloads it.",
 }
 
 
@@ -52,7 +52,7 @@ class Work(NamedTuple):
 
 
 class Timing(NamedTuple):
-    """A run's time on this machine: per token for pre-training, and in thread-seconds on a CPU."""
+    """A finished run's time on this machine. It is per token for pre-training, and multiplied by threads on a CPU."""
 
     work: Work
     flops_per_token: float
@@ -61,25 +61,25 @@ class Timing(NamedTuple):
 
 
 class Part(TypedDict):
-    """What a pre-training run, or a follow-up of one, still needs."""
+    """The remaining cost of one pre-training run, or of one of its downstream jobs."""
 
     title: str
     label: str
     model: str
-    job: str  # "tuning", "pre-training", or the title of a follow-up
-    epochs: float | None  # of pre-training, if the corpus is at hand
+    job: str  # "tuning", "pre-training", or the title of a downstream job
+    epochs: float | None  # over the pre-training corpus; None if the corpus is not available yet
     state: str
     runs: int
     finished: int
     tokens: int
     seconds: float | None  # None without a comparable finished run
-    once_seconds: float  # the part of that which is a budget in minutes
+    once_seconds: float  # the part of `seconds` that comes from a wall-clock budget (`budget.minutes`)
     disk_bytes: int
     basis: str  # the source of the estimate
 
 
 class StudyCost(TypedDict):
-    """What a study still needs: the sums over its `parts`."""
+    """The remaining cost of a study, summed over its `parts`."""
 
     runs: int
     finished: int
@@ -87,12 +87,15 @@ class StudyCost(TypedDict):
     disk_bytes: int
     jobs: int
     hours: float | None  # None if the time of a part is unknown
-    basis: list[str]  # a sentence on each source of estimates, and on runs that are trained again
+    basis: list[str]  # sentences that explain the sources of the estimates, and why any runs are trained again
     parts: list[Part]
 
 
 def estimate(graph: Graph, jobs: int = 1, on_hub: Sequence[Job] = ()) -> StudyCost:
-    """Estimates what the study still needs with `jobs` runs at a time. `on_hub` are its runs that the graph lacks."""
+    """Estimates the remaining cost of the study when `jobs` runs train at a time.
+
+    `on_hub` holds the runs that are missing from `graph` because their corpus has not been downloaded.
+    """
     timings = _timings(graph.runs)
     groups = status_by_node(graph)
     parts: list[Part] = []
@@ -111,8 +114,8 @@ def estimate(graph: Graph, jobs: int = 1, on_hub: Sequence[Job] = ()) -> StudyCo
         (fits,) = groups[-1]
         if fits.state != "finished":
             basis.append(
-                f"{fits.done} of {fits.total} fits of smooth functions are finished; the others follow the runs, one "
-                "at a time, and are not counted above."
+                f"{fits.done} of {fits.total} fits of smooth functions are finished; the rest run one at a time "
+                "after training, and are not counted above."
             )
     return {
         "runs": sum(part["runs"] for part in parts),
@@ -134,21 +137,21 @@ def needs_hub(recipe: Recipe) -> bool:
 
 
 def _without_corpus(jobs: Sequence[Job]) -> Iterator[Part]:
-    """Yields what follows from the recipes alone. A run's name depends on its tokens, so none counts as finished."""
+    """Yields estimates from the recipes alone, for runs whose corpus has not been downloaded.
+
+    A run's name depends on its tokens, so no finished run can be recognised and all count as still to do.
+    """
     titles = follow_up_titles(follow_up for job in jobs for follow_up in job.follow_ups)
     tuning = {}
     for job in jobs:
         for point in (job.recipe, *job.points) if job.points else ():
             tuning[point.model_dump_json(exclude={"seed"})] = point
-    for name, recipe in [
-        *(("tuning", each) for each in tuning.values()),
-        *(("pre-training", each.recipe) for each in jobs),
-    ]:
+    planned = [("tuning", recipe) for recipe in tuning.values()]
+    planned += [("pre-training", job.recipe) for job in jobs]
+    for name, recipe in planned:
         part = _part(Progress(name_prefix(recipe), "to do", 0, recipe.total_steps), runs=1, finished=0)
-        tokens, disk = (
-            (recipe.total_steps or 0) * recipe.tokens_per_step,
-            BYTES_PER_PARAMETER * count_parameters(recipe),
-        )
+        tokens = (recipe.total_steps or 0) * recipe.tokens_per_step
+        disk = BYTES_PER_PARAMETER * count_parameters(recipe)
         yield {
             **part,
             "model": recipe.name,
@@ -172,7 +175,7 @@ def _without_corpus(jobs: Sequence[Job]) -> Iterator[Part]:
 
 
 def _epochs(node: Node) -> float | None:
-    """How often a run reads its corpus or, of a mixture, the part that it reads most often."""
+    """Returns the number of epochs over the run's corpus. For a mixture, this is the maximum over its parts."""
     if not isinstance(node.plan, Plan):
         return None
     facts = node.plan.facts()
@@ -182,7 +185,10 @@ def _epochs(node: Node) -> float | None:
 
 
 def _hours(parts: Sequence[Part], jobs: int) -> float | None:
-    """Jobs share the cores, so more of them save time only on budgets in minutes."""
+    """Returns the total time in hours, or None if the time of any part is unknown.
+
+    Parallel jobs share the cores, so they save time only on runs with a budget in minutes.
+    """
     seconds = [part["seconds"] for part in parts if part["seconds"] is not None]
     if len(seconds) < len(parts):
         return None
@@ -191,7 +197,7 @@ def _hours(parts: Sequence[Part], jobs: int) -> float | None:
 
 
 def _part(line: Progress, runs: int, finished: int) -> Part:
-    """A part that needs nothing more."""
+    """Returns a Part with no remaining cost, for the caller to fill in."""
     return {
         "title": line.title,
         "label": line.label,
@@ -268,17 +274,20 @@ def _timing(run: Run) -> Timing:
 
 
 def _seconds(node: Node, timings: Sequence[Timing], run: ExpectedRun) -> tuple[float | None, str]:
-    """The median time of finished runs that did the same with a model of the node's size, and its basis."""
+    """Estimates a run's time as the median over finished runs with the same work and the node's model size.
+
+    Returns the time, which is per token for pre-training, and the key in `BASES` that says how it was estimated.
+    """
     hardware, flops = node.plan.hardware, node.plan.model["flops_per_token"]
     work = _work(hardware.device, run.kind, run.task, run.settings.model_dump() if run.settings else {})
     same_work = [timing for timing in timings if timing.work == work]
-    alike = [timing for timing in same_work if abs(timing.flops_per_token / flops - 1) < SAME_SIZE]
-    if not alike:
+    same_size = [timing for timing in same_work if abs(timing.flops_per_token / flops - 1) < SAME_SIZE]
+    if not same_size:
         return None, "unknown"
-    same_activation = [timing for timing in alike if timing.activation == node.activation]
+    same_activation = [timing for timing in same_size if timing.activation == node.activation]
     threads = hardware.threads if hardware.device == "cpu" else 1
     basis = "measured" if same_activation else "measured with another activation"
-    return median(timing.seconds for timing in same_activation or alike) / threads, basis
+    return median(timing.seconds for timing in same_activation or same_size) / threads, basis
 
 
 def _work(device: str, kind: str, task: str | None, settings: Mapping[str, object]) -> Work:

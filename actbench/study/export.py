@@ -1,4 +1,4 @@
-"""`study export`: a study's files for an archive, with which a reviewer gets the same tables and can train it again."""
+"""`study export`: archives a study, so that a reviewer can reproduce its tables and train its runs again."""
 
 import json
 from collections.abc import Collection, Iterator
@@ -14,19 +14,28 @@ from actbench.store.private_paths import without_folders
 from actbench.study.reading.changes import Changes
 from actbench.study.reading.remembered import options_name
 from actbench.study.reading.snapshot import EXPORTED, Snapshot, with_code_renamed
-from actbench.study.record import StudyRecord, as_json, begun_runs, read_record
+from actbench.study.record import StudyRecord, as_json, read_record, started_runs
 
-TEXTS = ("title", "about", "note", "claim", "claims")  # keys of a study that hold no paths, but may look like them
+PROSE_KEYS = (
+    "title",
+    "about",
+    "note",
+    "claim",
+    "claims",
+)  # free-text keys, whose values must not be shortened as paths
 
 
 def export_study(folder: Path, output: Path, *, weights: bool = True, keep_paths: bool = False) -> archive.Exported:
-    """Writes the study of this folder, with its finished and failed runs. Raises BadInput if one is unfinished."""
+    """Writes the study in `folder` to an archive, with its finished and failed runs.
+
+    Raises BadInput if any run is unfinished.
+    """
     record = read_record(folder)
     assert record is not None
     runs = _ended_runs(record, folder)
     if not runs:
         raise BadInput(Problem("none of its runs is finished", str(folder), hint="start them with: actbench study run"))
-    if unfinished := [run for run in begun_runs(record, folder, record.all_ids) if run.id not in runs]:
+    if unfinished := [run for run in started_runs(record, folder, record.all_ids) if run.id not in runs]:
         message = f"has {plural(len(unfinished), 'unfinished run')}, such as {unfinished[0].id}"
         raise BadInput(Problem(message, str(folder), hint="finish the study with: actbench study run"))
     files = _files(record, folder, runs.values())
@@ -35,24 +44,28 @@ def export_study(folder: Path, output: Path, *, weights: bool = True, keep_paths
 
 
 def studies_of(runs: Collection[Run]) -> tuple[dict[str, Path | bytes], list[str]]:
-    """The files of each study whose runs are all among these, and the names of the studies that have only some."""
+    """Finds the studies that `runs` belong to.
+
+    Returns the files of each study whose runs are all included, and the names of the studies that are only partly
+    included.
+    """
     ids = {run.id for run in runs}
     files: dict[str, Path | bytes] = {}
-    in_part = []
+    partly_included = []
     for root in dict.fromkeys(run.folder.parent for run in runs):
         for path in sorted(root.glob(f"*/{archive.STUDY_RECORD}")):
             record = read_record(path.parent)
             assert record is not None
-            begun = {run.id for run in begun_runs(record, path.parent, record.all_ids)}
-            if begun and begun <= ids:
+            started = {run.id for run in started_runs(record, path.parent, record.all_ids)}
+            if started and started <= ids:
                 files |= _files(record, path.parent, runs)
-            elif begun & ids:
-                in_part.append(path.parent.name)
-    return files, in_part
+            elif started & ids:
+                partly_included.append(path.parent.name)
+    return files, partly_included
 
 
 def _ended_runs(record: StudyRecord, folder: Path) -> dict[str, Run]:
-    runs = archive.with_parents(Run(run.folder) for run in begun_runs(record, folder, record.all_ids))
+    runs = archive.with_parents(Run(run.folder) for run in started_runs(record, folder, record.all_ids))
     return {run.id: run for run in runs if run.status in ("finished", "failed")}
 
 
@@ -70,19 +83,19 @@ def _files(record: StudyRecord, folder: Path, runs: Collection[Run]) -> dict[str
 
 
 def _public_snapshot(record: StudyRecord, here: Path | None) -> Snapshot:
-    """The snapshot with each activation named as the runs keep it, and without the user's folders."""
+    """Returns the snapshot without the user's folders, and with each activation named after the runs' copy of it."""
     assert record.snapshot is not None
     code = record.snapshot.code
     study, recipes, added = with_code_renamed(
         [record.snapshot.study, record.snapshot.recipes, record.snapshot.added], code
     )
-    study = {key: value if key in TEXTS else without_folders(value, here) for key, value in study.items()}
+    study = {key: value if key in PROSE_KEYS else without_folders(value, here) for key, value in study.items()}
     kept = {name: name for name in code.values()}
     return Snapshot(study, without_folders(recipes, here), tuple(added), kept)
 
 
 def _sources(record: StudyRecord, here: Path | None, runs: Collection[Run]) -> Iterator[tuple[str, Path | bytes]]:
-    """Yields the study file, its recipes and options, and the code of its activations as the runs have kept it."""
+    """Yields the study file, its recipes and options, and the runs' copies of the activation code."""
     if record.snapshot is None:
         return
     snapshot = _public_snapshot(record, here)

@@ -20,7 +20,7 @@ from actbench.messages import NOTICE, log
 from actbench.store.index import flat
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, ZeroShotFollowUp
 from actbench.study.problems import study_problems
-from actbench.study.reading.added import Written, add_activation, label_of
+from actbench.study.reading.added import ListedRun, add_activation, label_of
 from actbench.study.reading.changes import (
     HOW_TO_ADD,
     Changes,
@@ -38,7 +38,7 @@ from actbench.training.hf.pretrained import open_checkpoint
 
 S = TypeVar("S", bound=Section)
 
-MANY_RUNS, MAX_RUNS = 2_000, 50_000  # recipes: one for each combination of the axes and the grid
+MANY_RUNS, MAX_RUNS = 2_000, 50_000  # counted in recipes: one per combination of the axes and the grid
 MAX_FINETUNINGS = 500_000
 
 
@@ -49,7 +49,7 @@ class LoadedStudy:
     study: Study
     jobs: list[Job]
     warnings: tuple[str, ...] = ()
-    added: Mapping[str, str] = field(default_factory=dict)  # what --add was given, by the label of its runs
+    added: Mapping[str, str] = field(default_factory=dict)  # the arguments of --add, by the label of their runs
     file: Path | None = None
     snapshot: Snapshot | None = None
 
@@ -66,7 +66,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     _check_size(study, source)
     problems: list[Problem] = []
     jobs: list[list[Job]] = []  # by experiment
-    written: list[Written] = []
+    listed_runs: list[ListedRun] = []
     bases: list[Source] = []
     ignored: list[IgnoredKey] = []
     warnings = [*_dropped_experiments(path), *_skipped_tasks(study)]
@@ -89,7 +89,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
                 problems += error.problems
                 continue
             jobs[-1].append(job)
-            written.append(Written(draft, job.recipe))
+            listed_runs.append(ListedRun(draft, job.recipe))
         ignored += ignored_keys(recipe_changes, experiment, i, keys_in_recipes)
     problems += problems_of_ignored(ignored, recipe_changes, source)
     for each in () if problems else ignored:
@@ -98,22 +98,22 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     study = _with_names_of_runs(study, {recipe.model.activation_name for recipe in itertools.chain(*recipes)})
     n_seeds = len({recipe.seed for recipe in itertools.chain(*recipes)})
     if study.exchange_rate and n_seeds < ENOUGH_PAIRS:
-        warnings.append(f"exchange_rate gives no figure with fewer than {ENOUGH_PAIRS} seeds")
+        warnings.append(f"exchange_rate gives no estimate with fewer than {ENOUGH_PAIRS} seeds")
     for key, message, hint in (
         *_pooling_problems(study, jobs),
         *study_problems(study, recipes, is_complete=not problems),
     ):
         problems.append(Problem(message, source.place(key), key, hint))
     if problems:
-        for warning in warnings:  # one may be the cause
+        for warning in warnings:  # a warning may explain one of the errors
             log.warning(warning)
         raise BadInput(list(dict.fromkeys(problems)))
     added = {}
     for activation in dict.fromkeys(changes.activations):
-        study, its_jobs = add_activation(activation, study, written)
-        if its_jobs:
-            jobs.append(its_jobs)
-            added[label_of(its_jobs[0].recipe)] = activation
+        study, added_jobs = add_activation(activation, study, listed_runs)
+        if added_jobs:
+            jobs.append(added_jobs)
+            added[label_of(added_jobs[0].recipe)] = activation
     all_jobs = list(itertools.chain(*jobs))
     if n_seeds > 1:
         all_jobs = [job.for_several_pairs() for job in all_jobs]
@@ -122,7 +122,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
 
 
 def _read_study(path: Path) -> Source:
-    """Raises BadInput for a recipe, all of whose keys would be unknown."""
+    """Reads a study file. Raises one clear BadInput if it is a recipe, instead of reporting each key as unknown."""
     source = read_chain(path)
     if "model" in source.data and "experiments" not in source.data:
         hint = f"train it: actbench pretrain --recipe {path}"
@@ -158,7 +158,7 @@ def _drafts(experiment: Experiment, base: Source, study: Source, key: str) -> It
 
 
 def _with_names_of_runs(study: Study, activations: set[str]) -> Study:
-    """The study with the activations of its baseline, claims and comparisons spelt as its runs spell them."""
+    """Returns the study with the activation names in its baselines, claims and comparisons spelt as in its runs."""
 
     def respelt(section: S, *keys: str) -> S:
         labels = {key: getattr(section, key) for key in keys}
@@ -191,7 +191,7 @@ def _check_joint_axes(study: Study, source: Source) -> None:
 
 
 def _check_size(study: Study, source: Source) -> None:
-    """Raises BadInput for more combinations than can be planned, and says so if planning them takes a while."""
+    """Raises BadInput if the study has too many combinations to plan, and logs a notice if planning will be slow."""
     n_runs = n_finetunings = 0
     for i, experiment in enumerate(study.experiments):
         combinations = math.prod(map(len, experiment.axes.values()))
@@ -200,7 +200,7 @@ def _check_size(study: Study, source: Source) -> None:
         for count, limit, noun in ((n_runs, MAX_RUNS, "recipes"), (n_finetunings, MAX_FINETUNINGS, "fine-tunings")):
             if count > limit:
                 key, message = f"experiments.{i}", f"its combinations make {count:,} {noun}, and the limit is {limit:,}"
-                raise BadInput(Problem(message, source.place(key), key, "list fewer values, or divide the study"))
+                raise BadInput(Problem(message, source.place(key), key, "list fewer values, or split the study"))
     if n_runs > MANY_RUNS:
         log.log(NOTICE, f"planning {n_runs:,} recipes, which takes a while")
 
@@ -215,7 +215,7 @@ def _n_finetunings(follow_up: FollowUp) -> int:
 def _base_recipe(experiment: Experiment, study: Source, key: str, path: Path) -> Source:
     """The source of an experiment's recipe. A missing file is reported at the line of the study that names it."""
     place = study.place(f"{key}.recipe")
-    naming_file = Path(place.rpartition(":")[0])  # the study's own, or one that it extends
+    naming_file = Path(place.rpartition(":")[0])  # the study file, or a file that it extends
 
     def located(problem: Problem) -> Problem:
         if problem.kind != "no file":
@@ -236,18 +236,21 @@ def _combinations(axes: Mapping[str, list[Any]], study: Source, key: str) -> lis
 
 
 def _change(keys: list[str], entry: Any, place: str) -> Source:
-    """One entry of an axis, which has a value for each of its keys."""
+    """Turns one entry of an axis into a recipe override. The entry has a value for each of the axis's keys."""
     values = entry if len(keys) > 1 else [entry]
     return reduce(merge, (override_source(key, value, place) for key, value in zip(keys, values, strict=True)))
 
 
 def _pooling_problems(study: Study, jobs: list[list[Job]]) -> Problems:
-    """Finds experiments whose runs the report would pool with others, because it ignores the keys of all grids."""
+    """Finds experiments whose runs the report would wrongly pool with other runs.
+
+    The report ignores every key that any grid tunes, so runs that differ only in such a key must have the same grid.
+    """
     keys = sorted({key for experiment in study.experiments for key in experiment.grid})
-    prefixes = tuple(f"{key}." for key in keys if ".activation" not in key)  # the others are part of labels
+    prefixes = tuple(f"{key}." for key in keys if ".activation" not in key)  # activation keys appear in labels
     if not prefixes:
         return
-    tried: dict[str, set[str]] = {}  # the points of a grid, by the rest of the recipe
+    tried: dict[str, set[str]] = {}  # the grid's points, by the values of all other keys
 
     def values(recipe: Recipe, *, of_grid: bool) -> str:
         items = flat(recipe.model_dump(mode="json", exclude={"name", "seed", "logging", "checkpoint"}))
@@ -257,7 +260,7 @@ def _pooling_problems(study: Study, jobs: list[list[Job]]) -> Problems:
         for job in experiment:
             points = {values(recipe, of_grid=True) for recipe in (job.recipe, *job.points)}
             if tried.setdefault(values(job.recipe, of_grid=False), points) != points:
-                message = f"has runs that differ from others in {', '.join(keys)} alone, which a grid chooses"
+                message = f"has runs that differ from others only in {', '.join(keys)}, which a grid tunes"
                 yield f"experiments.{i}", message, "give them the same grid, or a study of their own"
 
 

@@ -1,4 +1,7 @@
-"""A study's downstream jobs for each pre-trained run: fine-tuning, evaluation on a text or on tasks, and analysis."""
+"""A study's downstream jobs for each pre-trained model: fine-tuning, perplexity, zero-shot evaluation and analysis.
+
+A study file lists them under `follow_ups`, and the classes here are named after that key.
+"""
 
 from __future__ import annotations
 
@@ -64,49 +67,51 @@ class TransferTest(Section):
 
 
 class BaseFollowUp(Section):
-    """What a study asks of every kind of job."""
+    """The interface that every kind of downstream job implements."""
 
     @property
     def task_names(self) -> list[str]:
-        """The tasks or texts, each once."""
+        """The names of the job's tasks or evaluation corpora, without duplicates."""
         return []
 
     @property
     def suite(self) -> str | None:
-        """What a claim calls the mean of its tasks."""
+        """The name by which a claim refers to the mean over the job's tasks, such as "glue"."""
         return None
 
     @property
     def train_size(self) -> int | Literal["all"] | None:
-        """How many examples it fine-tunes on."""
+        """The number of training examples; None if the job does not fine-tune."""
         return None
 
     @property
     def keeps_weights(self) -> bool:
-        """Whether its runs keep their weights, which transfer tests need."""
+        """Whether the job's runs save their weights, which transfer tests need."""
         return False
 
 
 class FinetuneFollowUp(BaseFollowUp):
-    """Fine-tune each model on every task with each of these seeds."""
+    """Fine-tunes each model on every task, once for each seed."""
 
     finetune: str
-    """`table` ([with more keys](tasks.md#your-own-table)), `squad`, `squad_v2`, `glue` or `probes`; the last two take a
-    list of `tasks`"""
+    """what to fine-tune on: `table` ([with more keys](tasks.md#your-own-table)), `squad`, `squad_v2`, `glue` or
+    `probes` (built-in synthetic tasks). The last two take a list of `tasks`"""
     seeds: Annotated[Several[Seed], Field(min_length=1)]
-    """of fine-tuning; each draws the examples, their order and the head"""
+    """fine-tuning seeds; each determines the subset of training examples, their order and the head's initial weights"""
     draws: Literal["shared", "per_pair"] | None = None
-    """`per_pair` adds 1000 times the pre-training seed to these seeds, so each pair gets
-    [its own examples](studies.md#follow-ups). `shared`: all pairs get the same. null: `per_pair` if there is a
-    `train_size` and the study has several pre-training seeds, and `shared` otherwise"""
+    """how the random subsets of the training examples are chosen. `per_pair` adds 1000 times the pre-training seed to
+    `seeds`, so each pair gets [its own subsets](studies.md#follow-ups). `shared`: all pairs get the same subsets. null:
+    `per_pair` if there is a `train_size` and the study has several pre-training seeds, and `shared` otherwise"""
     data: PathText | None = None
-    """the data's folder, relative to the working folder; null or `hub`: download it. Not for `probes`"""
+    """the folder of the task data, relative to the working folder; null or `hub` downloads the data. Not for
+    `probes`"""
     settings: FinetuneSettings = FinetuneSettings()
-    """[of fine-tuning](tasks.md#settings)"""
+    """[the fine-tuning hyperparameters](tasks.md#settings)"""
     grid: FinetuneGrid = FinetuneGrid()
-    """settings with lists of values, chosen on the selection set"""
+    """a grid search: settings with lists of values. The best combination is chosen on the selection set, which is held
+    out from the training set"""
     transfer: Several[TransferTest] = ()
-    """data to test each run on without training, as in `{task: snli, data: FILE}`"""
+    """datasets to test each fine-tuned model on without further training, as in `{task: snli, data: FILE}`"""
 
     @model_validator(mode="after")
     def _check(self) -> FinetuneFollowUp:
@@ -119,7 +124,7 @@ class FinetuneFollowUp(BaseFollowUp):
         if self.transfer and self.grid.axes:
             raise ValueError("transfer cannot be combined with a grid: put the chosen values under settings")
         if self.grid.axes and self.settings.protocol == "official":
-            raise ValueError("a grid would be chosen on the set that is reported on: give no grid, or protocol raft")
+            raise ValueError("a grid would be tuned on the set that is reported: remove it, or use protocol raft")
         if self.finetune == "probes" and self.data is not None:
             raise ValueError("probes are built in: data is for glue")
         return self
@@ -140,7 +145,10 @@ class FinetuneFollowUp(BaseFollowUp):
         return self.draws == "per_pair" and len(remainders) < len(set(self.seeds))
 
     def seeds_for(self, pretraining_seed: int) -> list[int]:
-        """The fine-tuning seeds of every model with this seed, whatever its activation, and of its controls."""
+        """Returns the fine-tuning seeds for models with this pre-training seed.
+
+        They are the same for every activation and for the controls, so that the runs are paired.
+        """
         offset = SEEDS_PER_PAIR * pretraining_seed if self.draws == "per_pair" else 0
         return [offset + seed for seed in dict.fromkeys(self.seeds)]
 
@@ -158,10 +166,11 @@ class FinetuneFollowUp(BaseFollowUp):
 
 
 class LabelsFollowUp(FinetuneFollowUp):
-    """On tasks with labels or scores: `probes` are built-in stand-ins, `glue` is GLUE from its TSV files."""
+    """Fine-tunes on classification or regression: built-in synthetic tasks (`probes`) or GLUE's TSV files (`glue`)."""
 
     finetune: Literal["probes", "glue"]
-    tasks: Annotated[Several[str], Field(min_length=1)] | None = None  # None: all; raft: all of glue's but wnli
+    # None selects all tasks, and "raft" all of GLUE's tasks except WNLI.
+    tasks: Annotated[Several[str], Field(min_length=1)] | None = None
 
     @property
     def task_names(self) -> list[str]:
@@ -174,7 +183,7 @@ class LabelsFollowUp(FinetuneFollowUp):
 
 
 class TableFollowUp(TableSection, FinetuneFollowUp):
-    """On one's own table of texts and labels."""
+    """Fine-tunes on the user's own table of texts and labels."""
 
     finetune: Literal["table"]
 
@@ -184,7 +193,7 @@ class TableFollowUp(TableSection, FinetuneFollowUp):
 
 
 class SquadFollowUp(FinetuneFollowUp):
-    """On questions: `squad` is SQuAD 1.1, `squad_v2` 2.0, from their JSON files."""
+    """Fine-tunes on question answering: SQuAD 1.1 (`squad`) or SQuAD 2.0 (`squad_v2`), read from their JSON files."""
 
     finetune: Literal["squad", "squad_v2"]
     settings: SquadSettings = SquadSettings()
@@ -195,21 +204,21 @@ AnyFinetuning = LabelsFollowUp | TableFollowUp | SquadFollowUp
 
 
 class TextFollowUp(BaseFollowUp):
-    """One run per model, on a text or on the model's own held-out documents."""
+    """A job with one run per model, on a given corpus or on the model's own held-out documents."""
 
     # Text files or globs, relative to the working folder.
     corpus: str | Annotated[Several[str], Field(min_length=1)] | None = None
 
     @property
     def files(self) -> list[str] | None:
-        """The text's files and globs; None for the held-out documents."""
+        """The files and globs of the corpus; None if the job uses the held-out documents."""
         if self.corpus is None:
             return None
         return [self.corpus] if isinstance(self.corpus, str) else list(self.corpus)
 
 
 class EvaluateFollowUp(TextFollowUp):
-    """Measure each model's perplexity on the text."""
+    """Measures each model's perplexity on the corpus."""
 
     eval: Literal["perplexity"]
 
@@ -223,10 +232,10 @@ class EvaluateFollowUp(TextFollowUp):
 
 
 class AnalyzeFollowUp(TextFollowUp):
-    """Analyse each model: the rank of its weights, or its hidden states or activation statistics on a text."""
+    """Analyses each model: the rank of its weights, or its hidden states or activation statistics on a corpus."""
 
     analyze: Analysis
-    sequences: Positive = SEQUENCES  # of the text; the rank reads none
+    sequences: Positive = SEQUENCES  # how many to read from the corpus; the rank analysis reads none
 
     @model_validator(mode="after")
     def _rank_needs_no_text(self) -> AnalyzeFollowUp:
@@ -236,18 +245,18 @@ class AnalyzeFollowUp(TextFollowUp):
 
 
 class ZeroShotFollowUp(BaseFollowUp):
-    """Score each decoder zero-shot, with one run per task."""
+    """Evaluates each GPT zero-shot, with one run per task."""
 
     eval: Literal["zero-shot"]
-    """[scores decoders](tasks.md#zero-shot)"""
+    """[evaluates GPTs without fine-tuning](tasks.md#zero-shot)"""
     tasks: Annotated[Several[str], Field(min_length=1)]
-    """their names"""
+    """the names of the tasks"""
     data: PathText | None = None
     """the folder that holds the tasks' folders, relative to the working folder"""
     limit: Positive | None = None
     """maximum items per task; null: all"""
     optional: bool = False
-    """with neither `data` nor lm-evaluation-harness, the study warns and goes on without these tasks"""
+    """if neither `data` nor lm-evaluation-harness is available, the study warns and skips these tasks"""
 
     @property
     def task_names(self) -> list[str]:
@@ -263,7 +272,7 @@ class ZeroShotFollowUp(BaseFollowUp):
 
 
 def _kind(data: Any) -> str | None:
-    """The kind of job that a mapping describes, by its keys."""
+    """Infers the kind of job from the keys of its section, for pydantic's discriminated union."""
     section = dict(data) if isinstance(data, dict | Section) else {}
     if section.get("finetune") == TABLE:
         return "own-table"
@@ -291,9 +300,9 @@ FollowUp = Annotated[
 
 
 def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[FinetunePlan | Evaluation]:
-    """Plans a downstream job's runs for a finished parent. Raises BadInput when its data cannot be read.
+    """Plans a downstream job's runs for a finished parent run. Raises BadInput if the job's data cannot be read.
 
-    Tests of a fine-tuned run are planned once that run is finished.
+    The transfer tests of a fine-tuning run are planned only once that run is finished.
     """
     if isinstance(follow_up, EvaluateFollowUp):
         return [plan_perplexity(parent, follow_up.files, runs)]
@@ -311,14 +320,14 @@ def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[Fin
 
 
 def plan_tuned_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> list[FinetunePlan]:
-    """Plans the fine-tunings of a downstream job, without its tests. Raises BadInput as `plan_finetuning` does."""
+    """Plans a job's fine-tuning runs, without its transfer tests. Raises the same BadInput as `plan_finetuning`."""
     tasks, seeds = _load_tasks(follow_up, recipe_of(parent)), follow_up.seeds_for(parent.seed)
     settings = follow_up.settings.model_copy(update={"keep_weights": follow_up.keeps_weights})
     return plan_finetuning(parent, tasks, seeds, settings, runs, follow_up.grid)
 
 
 class ExpectedRun(NamedTuple):
-    """What is known of a run before its parent is finished."""
+    """What is known about a downstream run before its parent run is finished."""
 
     kind: Kind
     task: str | None = None
@@ -328,7 +337,7 @@ class ExpectedRun(NamedTuple):
 def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
     """Returns every run that a downstream job creates for a model pre-trained by `recipe`.
 
-    Empty if it is skipped, or if it needs coefficients to tune and the model has none.
+    The list is empty if the job is skipped, or if its `tune` mode needs activation coefficients and the model has none.
     """
     if isinstance(follow_up, EvaluateFollowUp):
         return [ExpectedRun("evaluate")]
@@ -340,9 +349,9 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
     spans = follow_up.finetune in squad.TASKS
     if not has_coefficients_for(follow_up.settings.tune, model, spans=spans):
         return []
-    learn = trains_coefficients(follow_up.settings.tune, model, spans=spans)
-    tried = follow_up.grid.points(follow_up.settings, coefficients_learn=learn)
-    tuned = [ExpectedRun("finetune", name, settings) for name in names for settings in tried]
+    are_trainable = trains_coefficients(follow_up.settings.tune, model, spans=spans)
+    points = follow_up.grid.points(follow_up.settings, coefficients_learn=are_trainable)
+    tuned = [ExpectedRun("finetune", name, settings) for name in names for settings in points]
     tests = []
     for name in names:
         for test in follow_up.transfer:
@@ -359,16 +368,16 @@ def reads_hub(follow_up: FollowUp) -> bool:
 
 
 def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
-    """Raises BadInput when data are missing that the job needs for a model pre-trained by `recipe`."""
+    """Raises BadInput if the job cannot run on a model pre-trained by `recipe`, or if the job's data is missing."""
     analysis = follow_up.analyze if isinstance(follow_up, AnalyzeFollowUp) else None
     if analysis in ("rank", "activity", "units") and not recipe.model.has_feed_forward:
         raise BadInput(Problem(NO_FEED_FORWARD, hint="remove it from follow_ups"))
     if analysis in ("activity", "units") and has_custom_block(recipe.model):
-        raise BadInput(Problem("a whole block has no activation to measure", hint="remove it from follow_ups"))
+        raise BadInput(Problem("a custom block has no activation to measure", hint="remove it from follow_ups"))
     if analysis == "rank":
-        return  # it reads no text
+        return  # the rank depends only on the weights
     if recipe.corpus.source == "recall":
-        raise BadInput(Problem("a model of associative recall cannot read a text", hint="remove it from follow_ups"))
+        raise BadInput(Problem("an associative-recall model cannot read a text", hint="remove it from follow_ups"))
     if isinstance(follow_up, FinetuneFollowUp):
         tasks = _load_tasks(follow_up, recipe)
         check_request(tasks, follow_up.settings, recipe.model)
@@ -383,12 +392,12 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
         with muted():
             open_source(FilesCorpus(source="files", files=follow_up.files))
     elif recipe.corpus.source == "checkpoint":
-        message = f"the text that {recipe.name} was trained on is not known here"
+        message = f"the corpus that {recipe.name} was trained on is not known here"
         raise BadInput(Problem(message, hint="give it a corpus"))
 
 
 def announce(follow_up: FollowUp, runs: Path) -> None:
-    """Says what was decided for the user: how a table was understood, and that the folder turns clipping off."""
+    """Logs the choices made for the user: how a table was parsed, and whether the runs folder turns clipping off."""
     if isinstance(follow_up, TableFollowUp):
         describe_table(_table(follow_up))
     if not isinstance(follow_up, FinetuneFollowUp) or "clip_norm" in follow_up.grid.axes:
@@ -398,7 +407,7 @@ def announce(follow_up: FollowUp, runs: Path) -> None:
 
 
 def _load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:
-    """The tasks' data for a model pre-trained by `recipe`. Raises BadInput when they are missing."""
+    """Loads the tasks' data for a model pre-trained by `recipe`. Raises BadInput if the data is missing."""
     if isinstance(follow_up, TableFollowUp):
         return [_table(follow_up)]
     if follow_up.finetune == "glue" and follow_up.data not in (None, HUB):

@@ -1,6 +1,7 @@
-"""Plans a study: its pre-training runs, the follow-ups of each, and what is left to do. Read from the store.
+"""Plans a study: its pre-training runs, their downstream jobs, and what is left to do according to the runs on disk.
 
-If an experiment has a grid, its tuning runs come first. The others wait, as their recipes depend on the result.
+If an experiment has a grid, its tuning runs come first. The other runs wait, because their recipes depend on the
+result.
 """
 
 import os
@@ -47,18 +48,19 @@ from actbench.training.activation_checks import check_comparable
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
 
-MAX_EXTENSIONS = 6  # rates that are added to a grid: one that doubles them then reaches 64 times as far
+MAX_EXTENSIONS = 6  # learning rates added to a grid; with steps of 2x, they reach 64 times beyond its end
 
 
 @dataclass(frozen=True)
 class Graph:
     """A study's runs in the folder `runs`. A run shared by several experiments appears once.
 
-    A finished run on the built-in text of other package versions stands for a planned one, unless the hash of the
-    planned tokens is in `required_texts`. See pairing.py.
+    The built-in corpus depends on the installed package versions. A finished run on another version of that corpus is
+    reused in place of a planned run, unless the hash of the planned tokens is in `required_texts`. See pairing.py.
 
-    `shared_code` has the keys of the code that a local launcher compiles once for several runs. It follows from the
-    study file alone, and not from what is finished, so a study that is resumed rounds as it would have.
+    `shared_code` holds the keys of the code that a local launcher compiles once for several runs. It depends only on
+    the study file, and not on which runs are finished, so a resumed study has the same rounding as an uninterrupted
+    one.
     """
 
     study: Study
@@ -82,16 +84,16 @@ class Graph:
 
     @property
     def grids(self) -> list[list[Run]]:
-        """The tuning runs of each grid that has made its choice."""
+        """The tuning runs of each grid whose best point is known."""
         tuned = [node for node in self.nodes if isinstance(node, TunedNode) and node.best is not None]
         return [[Run(folder) for folder in grid] for grid in dict.fromkeys(node.tuning_runs for node in tuned)]
 
     def compared(self, runs: Iterable[Run]) -> list[Run]:
-        """Those of the runs that take part in comparisons."""
+        """Returns the runs that take part in comparisons: all but tuning runs and the baseline's shorter runs."""
         return [run for run in runs if run.id not in self.tuning_ids and run.id not in self.shorter_ids]
 
     def shorter_runs(self) -> ShorterRuns:
-        """The baseline's finished runs on a smaller budget, by the id of the run that each shortens."""
+        """The baseline's finished runs on a smaller budget, by the id of the corresponding full-budget run."""
         return {node.shortens.run.id: node.run for node in self.nodes if node.shortens and node.run.manifest}
 
     @property
@@ -101,12 +103,12 @@ class Graph:
 
     @cached_property
     def titles(self) -> dict[FollowUp, str]:
-        """A short, unique title for each follow-up."""
+        """A short, unique title for each downstream job."""
         return follow_up_titles(follow_up for node in self.nodes for follow_up in node.follow_ups)
 
     @cached_property
     def claimed_means(self) -> tuple[PlannedMean, ...]:
-        """The means that the study's claims are about. Several follow-ups may add tasks to one."""
+        """The means over tasks that the study's claims refer to. One mean may span several downstream jobs."""
         means = []
         for model, nodes in grouped(self.nodes, lambda node: node.model).items():
             follow_ups = [follow_up for node in nodes for follow_up in node.follow_ups]
@@ -118,57 +120,64 @@ class Graph:
 
     @property
     def files(self) -> dict[str, str]:
-        """Each of the user's activations, as in "mine.py:act", by the name under which runs record it."""
+        """Maps the name under which runs record a user's activation to the name as typed, such as "mine.py:act"."""
         code = self.snapshot.code if self.snapshot else {}
         return {kept: os.path.relpath(typed) for typed, kept in code.items()}
 
     def shares_code(self, recipe: Recipe) -> bool:
-        """Whether a local launcher compiles this recipe's run together with others, if it has a compiler."""
+        """Whether a local launcher compiles this recipe's model once for several runs, given a compiler."""
         return bool(self.shared_code) and code_key(recipe) in self.shared_code
 
     @listing_once()
     def extended(self) -> "Graph":
-        """The study with the rates that its finished tuning runs ask for, and with tuning runs of those rates.
+        """Returns the study updated from its finished tuning runs, with any added learning rates and their tuning runs.
 
-        The runs at a grid's vertex and the baseline's shorter runs are derived here too, because they follow a grid.
+        The runs at interpolated or extrapolated learning rates and the baseline's shorter runs are derived here too,
+        because they depend on a grid's result.
         """
         nodes: list[Node] = []
         tuning_nodes: dict[Path, Node] = {}
         for node in self.nodes:
             tuning_plans: list[Plan | ImportPlan] = []
             if isinstance(node, TunedNode):
-                node, tuning_plans = self._following_grid(node)
+                node, tuning_plans = self._with_grid_results(node)
             elif isinstance(node, ExtrapolatedNode):
-                node, tuning_plans = self._following_smaller(node)
+                node, tuning_plans = self._with_extrapolated_lr(node)
             tuning_nodes |= {plan.folder: Node((plan,), ()) for plan in tuning_plans}
             if not node.shortens:
                 nodes.append(node)
         return replace(self, nodes=(*tuning_nodes.values(), *nodes, *self._shorter_nodes(nodes)))
 
-    def _following_grid(self, node: TunedNode) -> tuple[TunedNode, list[Plan | ImportPlan]]:
-        """The node with the rates and the vertex that its grid asks for, and the plans of the added tuning runs."""
+    def _with_grid_results(self, node: TunedNode) -> tuple[TunedNode, list[Plan | ImportPlan]]:
+        """Extends and interpolates the node's grid. Returns the updated node and the plans of the added tuning runs."""
         tuning_plans = []
         while (rate := node.grid.next_rate()) is not None:
-            plan = self._at_rate(node.plan, rate)
+            plan = self._with_lr(node.plan, rate)
             tuning_plan = self.replanned(plan, _for_tuning(plan.recipe))
             tuning_plans.append(tuning_plan)
             node = replace(node, plans=(*node.plans, plan), grid=node.grid.with_point(rate, tuning_plan.folder))
         if node.at_vertex is None and (rate := node.grid.vertex()) is not None:
-            node = replace(node, at_vertex=self._at_rate(node.plan, rate))
+            node = replace(node, at_vertex=self._with_lr(node.plan, rate))
         return node, tuning_plans
 
-    def _following_smaller(self, node: ExtrapolatedNode) -> tuple[ExtrapolatedNode, list[Plan | ImportPlan]]:
-        """The node at its extrapolated learning rate, once that is known, and the plans of the added tuning runs."""
-        followed = [self._following_grid(each) for each in node.smaller]
-        node = replace(node, smaller=tuple(each for each, _ in followed))
+    def _with_extrapolated_lr(self, node: ExtrapolatedNode) -> tuple[ExtrapolatedNode, list[Plan | ImportPlan]]:
+        """Extrapolates the node's learning rate once the smaller models are tuned.
+
+        Returns the updated node and the plans of the tuning runs that were added to the smaller models' grids.
+        """
+        updated = [self._with_grid_results(each) for each in node.smaller]
+        node = replace(node, smaller=tuple(each for each, _ in updated))
         if all(each.best is not None for each in node.smaller):
             rates = {each.parameters: each.plan.recipe.optimizer.lr for each in node.smaller}
-            plan = self._at_rate(node.plan, extrapolated_rate(rates, node.parameters))
+            plan = self._with_lr(node.plan, extrapolated_rate(rates, node.parameters))
             node = replace(node, plans=(plan,), has_rate=True)
-        return node, [plan for _, plans in followed for plan in plans]
+        return node, [plan for _, plans in updated for plan in plans]
 
     def replanned(self, plan: Plan | ImportPlan, recipe: Recipe) -> Plan | ImportPlan:
-        """Adapts a plan to a recipe with the same preparation key. It is not for training: a task plans anew."""
+        """Adapts a plan to another recipe with the same data and model size.
+
+        The result identifies the run, but is not used for training: each task makes its own plan.
+        """
         if isinstance(plan, ImportPlan):
             return plan
         if recipe.corpus.source == "builtin" and plan.tokens.hash in self.required_texts:
@@ -177,7 +186,7 @@ class Graph:
             folder = folder_of(recipe, self.runs, plan.tokens, plan.set_facts)
         return replace(plan, recipe=recipe, folder=folder)
 
-    def _at_rate(self, plan: Plan | ImportPlan, rate: float) -> Plan | ImportPlan:
+    def _with_lr(self, plan: Plan | ImportPlan, rate: float) -> Plan | ImportPlan:
         optimizer = plan.recipe.optimizer.model_copy(update={"lr": rate})
         return self.replanned(plan, plan.recipe.model_copy(update={"optimizer": optimizer}))
 
@@ -185,18 +194,18 @@ class Graph:
         if not self.study.exchange_rate:
             return
         candidates = [node for node in nodes if node.run.id not in self.tuning_ids]
-        for of_model in grouped(candidates, lambda node: node.model).values():
-            for node in _baseline_nodes(of_model, self.study.baseline):
+        for model_nodes in grouped(candidates, lambda node: node.model).values():
+            for node in _baseline_nodes(model_nodes, self.study.baseline):
                 plans = tuple(self.replanned(plan, shortened(plan.recipe)) for plan in node.all_plans)
                 yield ShorterNode(plans, (), full=node)
 
     def follow_up_runs(self, node: Node, follow_up: FollowUp) -> list[Run]:
-        """The runs of a finished node's follow-up, as they are now. Raises BadInput when its data cannot be read."""
+        """Returns the runs of a finished node's downstream job. Raises BadInput if the job's data cannot be read."""
         return [plan.run for plan in plan_follow_up(node.run, follow_up, self.runs)]
 
     def known(self) -> list[Run]:
-        """All runs whose names are known; a follow-up's runs are known only once its parent is finished."""
-        runs: dict[str, Run] = {}  # follow-ups may share runs, and so may nodes after grid selection
+        """All runs whose names are known. A downstream job's runs are known only once their parent is finished."""
+        runs: dict[str, Run] = {}  # downstream jobs may share runs, and so may nodes after tuning
         for node in self.nodes:
             if node.best is None:
                 continue
@@ -208,18 +217,18 @@ class Graph:
         return list(runs.values())
 
     def finished(self) -> list[Run]:
-        """All finished runs, follow-ups after their parents."""
+        """All finished runs, with downstream runs after their parents."""
         return [run for run in self.known() if run.manifest is not None]
 
     def failed(self) -> dict[str, str]:
-        """The failure reason per run. A diverged tuning run is no failure if another point was chosen."""
+        """The reason for each failure, by run id. A diverged tuning run does not count if another point was chosen."""
         decided = {folder for node in self.nodes if node.best is not None for folder in node.tuning_runs}
         return {run.id: run.failure for run in self.known() if run.status == "failed" and run.folder not in decided}
 
     def next_tasks(self, node: Node, *, retry: bool) -> list[Task]:
-        """The tasks of a node that can start now: to train it or, once it is finished, its follow-ups.
+        """Returns the node's tasks that can start now: its pre-training or, once that is finished, its downstream jobs.
 
-        Failed runs are included only with `retry`. Diverged tuning runs never are, so a grid's choice is final.
+        Failed runs are included only with `retry`. Diverged tuning runs are never retried, so a grid's choice is final.
         """
 
         def is_pending(run: Run) -> bool:
@@ -232,7 +241,7 @@ class Graph:
             verb = "import" if isinstance(node.plan, ImportPlan) else "pretrain"
             return [Task(f"{verb} {run.id}", (run.id,), recipe=node.plan.recipe)] if is_pending(run) else []
         tasks = []
-        # A run that follow-ups share is made by the first task, so those that keep the weights come first.
+        # If jobs share a run, the first job's task trains it. So jobs that need the weights saved must come first.
         for follow_up in sorted(node.follow_ups, key=lambda follow_up: not follow_up.keeps_weights):
             run_ids = tuple(child.id for child in self.follow_up_runs(node, follow_up) if is_pending(child))
             if run_ids:
@@ -246,10 +255,10 @@ def open_study(path: Path, runs: Path, *, changes: Changes | None = None) -> Gra
 
 
 def plan_graph(loaded: LoadedStudy, runs: Path, *, downloads_tasks: bool = True) -> Graph:
-    """Prepares every run's tokens and every follow-up's data. Raises BadInput listing everything that cannot run here.
+    """Prepares every run's tokens and every downstream job's data, and returns the study's graph.
 
-    Shared data is prepared once. If the hub is unreachable, no further requests are made. Without
-    `downloads_tasks`, the data of follow-ups is not checked where it comes from the hub.
+    Raises BadInput listing everything that cannot run here. Shared data is prepared once. If the hub is unreachable, no
+    further requests are made. With `downloads_tasks=False`, task data from the hub is neither downloaded nor checked.
     """
     with filtered(Once()), listing_once():
         return _plan_graph(loaded, runs, downloads_tasks)
@@ -321,15 +330,15 @@ def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph
 
 
 def _extrapolate_largest(nodes: dict[tuple[Path, ...], Node], keys: Sequence[tuple[Path, ...]]) -> None:
-    """Of the nodes that differ only in size, makes the largest follow the others, and removes its tuning runs."""
+    """In each group of nodes that differ only in size, replaces the largest model's tuning by extrapolation."""
     tuned = {key: node for key in keys if isinstance(node := nodes[key], TunedNode)}
 
     def setup(key: tuple[Path, ...]) -> str:
         return apart_from_size(flat(tuned[key].plans[0].recipe.model_dump(mode="json")))
 
-    for of_setup in grouped(tuned, setup).values():
-        *smaller, largest = sorted(of_setup, key=lambda key: tuned[key].parameters)
-        if len({tuned[key].parameters for key in of_setup}) < max(len(of_setup), 3):
+    for size_keys in grouped(tuned, setup).values():
+        *smaller, largest = sorted(size_keys, key=lambda key: tuned[key].parameters)
+        if len({tuned[key].parameters for key in size_keys}) < max(len(size_keys), 3):
             message = "needs three models or more that differ in size, and only one model of each size"
             hint = "add an axis such as model.d_model, model.d_ff: [[32, 128], [64, 256], [128, 512]]"
             raise BadInput(Problem(message, key="extrapolate_grid", hint=hint))
@@ -340,7 +349,7 @@ def _extrapolate_largest(nodes: dict[tuple[Path, ...], Node], keys: Sequence[tup
 
 
 def _baseline_nodes(nodes: Sequence[Node], baseline: str) -> list[Node]:
-    """The nodes that have the baseline's label or, if there are none, its activation."""
+    """Returns the nodes with the baseline's label or, if there are none, the nodes with the baseline's activation."""
     plans = [node.plan for node in nodes]
     labels = planned_labels((plan.recipe, plan.code if isinstance(plan, Plan) else None) for plan in plans)
     labelled = [node for node, label in zip(nodes, labels, strict=True) if label == as_label(baseline)]
@@ -352,21 +361,21 @@ def _for_tuning(recipe: Recipe) -> Recipe:
 
 
 def _preparation_key(recipe: Recipe) -> str:
-    """A key of everything that determines a run's data and model size. Recipes with equal keys are prepared once.
+    """Returns a key of everything that determines a run's data and model size. Equal keys are prepared only once.
 
-    A checkpoint is imported for a whole recipe.
+    For an imported checkpoint the key is the whole recipe, because its plan cannot be adapted to another recipe.
     """
     others = {"name", "seed", "optimizer", "schedule", "budget", "checkpoint"}
     return recipe.model_dump_json(exclude=None if recipe.corpus.source == "checkpoint" else others)
 
 
 def _missing_data(follow_up: FollowUp, recipe: Recipe, place: str, key: str) -> list[Problem]:
-    """The problems with a follow-up's data, located in the study file. Raises Unreachable immediately."""
+    """Returns the problems with a downstream job's data, located in the study file. Unreachable is re-raised."""
 
     def located(problem: Problem) -> Problem:
         message = f"{problem.where}: {problem.message}" if problem.where else problem.message
         if isinstance(follow_up, EvaluateFollowUp) and follow_up.files and not any(map(glob, follow_up.files)):
-            message += "; --data perplexity=DIR names the texts' folder"
+            message += "; --data perplexity=DIR names the folder of the corpora"
         return Problem(message, place, key, problem.hint)
 
     try:

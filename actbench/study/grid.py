@@ -1,4 +1,4 @@
-"""The choice among the points of a grid, which its tuning runs make on a separate seed."""
+"""Grid search: chooses the best point of a grid from its tuning runs, which use a separate seed."""
 
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -9,9 +9,10 @@ from actbench.store import Run
 
 @dataclass(frozen=True)
 class Grid:
-    """The folder of each point's tuning run, and its learning rate.
+    """A grid's points: the folder of each point's tuning run, and its learning rate.
 
-    `extensions` is the number of rates that may still be added. A grid that `interpolates` chooses between its rates.
+    `extensions` is the number of learning rates that may still be added. If `interpolates` is set, the chosen learning
+    rate may lie between two points.
     """
 
     tuning_runs: tuple[Path, ...]
@@ -21,16 +22,17 @@ class Grid:
 
     @property
     def best(self) -> int | None:
-        """The point whose tuning run has the lowest validation loss; None until all have one or have diverged."""
+        """The index of the point with the lowest validation loss; None until every run has finished or diverged."""
         runs = list(map(Run, self.tuning_runs))
         losses = {point: run.summary["validation_loss"] for point, run in enumerate(runs) if run.manifest is not None}
         ended = all(point in losses or run.diverged for point, run in enumerate(runs))
         return min(losses, key=lambda point: losses[point]) if ended and losses else None
 
     def next_rate(self) -> float | None:
-        """The learning rate to add: a step beyond the best, if that is the lowest or the highest.
+        """Returns the next learning rate to add, one step beyond the best, if the best is at an end of the grid.
 
-        Where every tuning run has diverged, the lowest counts as the best.
+        Returns None if the grid needs no extension, or has none left. If every tuning run has diverged, the lowest
+        learning rate counts as the best.
         """
         if not self.extensions:
             return None
@@ -47,12 +49,12 @@ class Grid:
         return float(f"{best * best / neighbour:.3g}")
 
     def with_point(self, rate: float, tuning_run: Path) -> "Grid":
-        """The grid after one of its extensions."""
+        """Returns the grid with one more learning rate, which uses up one extension."""
         tuning_runs = (*self.tuning_runs, tuning_run)
         return replace(self, tuning_runs=tuning_runs, rates=(*self.rates, rate), extensions=self.extensions - 1)
 
     def vertex(self) -> float | None:
-        """The rate that a grid which `interpolates` chooses, once its tuning runs have ended."""
+        """Returns the interpolated learning rate; None without `interpolates`, or until the tuning runs have ended."""
         if not self.interpolates or self.best is None:
             return None
         losses = {}

@@ -1,4 +1,4 @@
-"""Short labels that distinguish runs of one model, or follow-ups of one kind, whose names would otherwise collide."""
+"""Short labels that distinguish runs of one model, or downstream jobs of one kind, whose names would collide."""
 
 import itertools
 import json
@@ -23,15 +23,15 @@ from actbench.study.follow_ups import (
 )
 from actbench.training.identity import CodeHashes
 
-MAX_WORDS = 3  # in a label
-MAX_TASKS = 4  # named in a title
-MAX_CHARACTERS = 24  # of a value
+MAX_WORDS = 3  # per label
+MAX_TASKS = 4  # a title with more tasks gives only their number
+MAX_CHARACTERS = 24  # longer values are not used in labels
 
 
 def distinguish(settings: Sequence[Mapping[str, str]]) -> list[str]:
-    """Returns a label per mapping of keys to words, using the fewest keys that give the most distinct labels.
+    """Returns a label for each mapping of keys to words, using the fewest keys that give the most distinct labels.
 
-    Earlier keys are preferred. A mapping that lacks a key has no word for it.
+    Earlier keys are preferred. If a mapping lacks a chosen key, its label omits that word.
     """
     keys = dict.fromkeys(key for words in settings for key in words)
     differing = [key for key in keys if len({words.get(key) for words in settings}) > 1]
@@ -54,7 +54,7 @@ def run_labels(recipes: Mapping[str, Recipe]) -> dict[str, str]:
 
 
 def follow_up_titles(follow_ups: Iterable[FollowUp]) -> dict[FollowUp, str]:
-    """A short, unique title for each of a study's follow-ups."""
+    """Returns a short, unique title for each of a study's downstream jobs."""
 
     def kind(follow_up: FollowUp) -> str:
         words = [f"{key} {value}" for key, value in follow_up if key in ("finetune", "eval", "analyze")]
@@ -73,7 +73,7 @@ def follow_up_titles(follow_ups: Iterable[FollowUp]) -> dict[FollowUp, str]:
 
 
 def _recipe_words(recipe: Recipe) -> dict[str, str]:
-    """Label words for the activations, as in the report, then for the recipe's other explicit settings."""
+    """Returns the words for a run's label: its activations as in the report, then its other explicit settings."""
     without: Any = {"name": True, "seed": True, "model": {"activation", "activation_overrides"}}
     activations = " ".join(treatment(recipe.model))
     words = _words(recipe.model_dump(mode="json", exclude_unset=True, exclude=without))
@@ -81,7 +81,7 @@ def _recipe_words(recipe: Recipe) -> dict[str, str]:
 
 
 def _follow_up_words(follow_up: FollowUp) -> dict[str, str]:
-    """Label words for the tasks, the settings, then everything else; paths are reduced to their base names."""
+    """Returns the words for a job's title: its tasks, its settings, then all other keys. Paths become file names."""
     words = {}
     if isinstance(follow_up, LabelsFollowUp | ZeroShotFollowUp):
         names = follow_up.task_names
@@ -119,7 +119,7 @@ def _text(value: Any) -> str:
 
 
 def planned_labels(planned: Iterable[tuple[Recipe, CodeHashes | None]]) -> list[str]:
-    """The label that the runs of each recipe, given with its code, will have in a report of them all."""
+    """Returns the report's label for each (recipe, code hashes) pair, assuming that one report covers them all."""
     keys = []
     for recipe, code in planned:
         keys.append((activation_label(as_recorded(recipe).model), identity_hash(code) if code else ""))

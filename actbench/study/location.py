@@ -1,4 +1,4 @@
-"""Finds the study that a command names: by its file or, once it has run or was imported, by its name or folder."""
+"""Finds the study that a command refers to: by its file or, once it has run or was imported, by its name or folder."""
 
 from pathlib import Path
 from typing import NamedTuple
@@ -7,11 +7,11 @@ from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import find_file, is_shipped
 from actbench.errors import BadInput, Problem
 from actbench.study.reading.snapshot import file_hash
-from actbench.study.record import StudyRecord, begun_runs, read_record
+from actbench.study.record import StudyRecord, read_record, started_runs
 
 
 class Location(NamedTuple):
-    """A study's file, and its folder among the runs. `record` is None if this study has not run there."""
+    """A study's file, and its folder within the runs folder. `record` is None if the study has not run there."""
 
     file: Path
     folder: Path
@@ -19,7 +19,7 @@ class Location(NamedTuple):
 
     @property
     def working_folder(self) -> Path | None:
-        """The working directory of its last run, if that still exists."""
+        """The working directory in which the study last ran; None if it no longer exists."""
         folder = self.record and self.record.working_folder_from(self.folder)
         return folder if folder and folder.is_dir() else None
 
@@ -32,7 +32,10 @@ class Location(NamedTuple):
 
 
 def locate(study: Path, runs: Path) -> Location:
-    """An imported study goes before a shipped one of its name. Raises BadInput if there is no such study."""
+    """Finds a study by its file, name or folder. Raises BadInput if there is no such study.
+
+    An imported study takes precedence over a shipped study of the same name.
+    """
     for folder in () if study.is_file() else (runs / study, study):
         record = read_record(folder)
         if record is not None and not (is_shipped(find_file(study)) and record.working_folder is not None):
@@ -45,22 +48,26 @@ def locate(study: Path, runs: Path) -> Location:
 
 
 def check_name_is_free(file: Path | None, folder: Path, stated: str) -> None:
-    """Raises BadInput if the folder has the report of another study file, which this one would replace.
+    """Raises BadInput if this study would overwrite the report that another study file has in `folder`.
 
-    Studies may share a folder on purpose. Each then names a file of its own for its claims, here `stated`.
+    Studies may share a folder on purpose, if each records its claims in a different file. `stated` is the name of that
+    file for this study.
     """
     record = file and read_record(folder)
     if file is None or not record or record.stated != stated or _is_record_of(file, record, folder):
         return
     other = _file_of(record, folder)
     is_other_installation = is_shipped(file) and other.name == file.name
-    if other.is_file() and not is_other_installation and begun_runs(record, folder, record.all_ids):
-        hint = "give this study another name; runs that both have are not trained again"
+    if other.is_file() and not is_other_installation and started_runs(record, folder, record.all_ids):
+        hint = "give this study another name; runs that the two share are not trained again"
         raise BadInput(Problem(f"{folder} has the report of {other}", str(file), "name", hint))
 
 
 def _is_record_of(file: Path, record: StudyRecord, folder: Path) -> bool:
-    """Two files may give their studies one name. A copy of the file that has run counts as that file."""
+    """Whether `record` was written for this study file, or for a copy of it.
+
+    The study's name is not enough to tell, because two files may use the same name.
+    """
     return _file_of(record, folder).resolve() == file.resolve() or file_hash(file) == record.file_hash
 
 

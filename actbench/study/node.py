@@ -1,4 +1,4 @@
-"""The pre-training runs of a study: those that it names, those that a grid chooses, and the baseline's shorter ones."""
+"""The pre-training runs of a study: listed in its file, chosen by a grid search, or shorter runs of the baseline."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,9 +13,9 @@ from actbench.training.plan import Plan
 
 @dataclass(frozen=True)
 class Node:
-    """One pre-training run, or a published checkpoint, and its follow-ups. A grid's tuning run is a plain node too.
+    """One pre-training run, or a published checkpoint, with its downstream jobs. A grid's tuning run is a Node too.
 
-    A plain node has one plan. The subclasses wait for tuning runs, which choose their plan.
+    The base class has a single plan. In the subclasses, the plan depends on the results of tuning runs.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
@@ -23,22 +23,22 @@ class Node:
 
     @property
     def tuning_runs(self) -> tuple[Path, ...]:
-        """The runs that must end before its plan is known."""
+        """The folders of the tuning runs that must end before the node's plan is known."""
         return ()
 
     @property
     def best(self) -> int | None:
-        """The point that they have chosen; None until they have."""
+        """The index of the chosen plan; None while the tuning runs have not decided it."""
         return 0
 
     @property
     def shortens(self) -> "Node | None":
-        """The node whose run it repeats on a smaller budget."""
+        """The node whose run this node repeats with a smaller budget, if any."""
         return None
 
     @property
     def all_plans(self) -> tuple[Plan | ImportPlan, ...]:
-        """Every plan that it may train."""
+        """Every plan that the node may end up training."""
         return self.plans
 
     @property
@@ -48,11 +48,11 @@ class Node:
 
     @property
     def run(self) -> Run:
-        """The run as it is now."""
+        """The node's run, in its current state."""
         return Run(self.plan.folder)
 
     def has_run(self, run_id: str) -> bool:
-        """Whether that is its run at any point of its grid."""
+        """Whether `run_id` is the node's run at any point of its grid."""
         return any(plan.folder.name == run_id for plan in self.all_plans)
 
     @property
@@ -70,7 +70,7 @@ class Node:
 
 @dataclass(frozen=True)
 class TunedNode(Node):
-    """A run at the best point of a grid or, by the plan `at_vertex`, between its rates."""
+    """A run at the best point of a grid or, if `at_vertex` is set, at an interpolated learning rate."""
 
     grid: Grid
     at_vertex: Plan | ImportPlan | None = None
@@ -94,10 +94,10 @@ class TunedNode(Node):
 
 @dataclass(frozen=True)
 class ExtrapolatedNode(Node):
-    """A run whose learning rate is extrapolated from those that grids have chosen for its `smaller` models."""
+    """A run whose learning rate is extrapolated from the tuned learning rates of the `smaller` models."""
 
     smaller: tuple[TunedNode, ...]
-    has_rate: bool = False  # until then, its plan has the grid's first learning rate
+    has_rate: bool = False  # while False, the plan has the grid's first learning rate as a placeholder
 
     @property
     def tuning_runs(self) -> tuple[Path, ...]:
@@ -110,7 +110,10 @@ class ExtrapolatedNode(Node):
 
 @dataclass(frozen=True)
 class ShorterNode(Node):
-    """The run of the node `full` on a smaller budget. It has a plan for each of that node's, and follows its choice."""
+    """The run of the node `full`, repeated with a smaller budget.
+
+    It has one plan for each plan of `full`, and uses the grid point that `full` uses.
+    """
 
     full: Node
 

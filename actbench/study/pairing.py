@@ -1,7 +1,7 @@
-"""Sees to it that the runs which a study still has to train can be paired with those that it has already.
+"""Ensures that the runs which a study still has to train can be paired with its finished runs.
 
-A pair has one text, one device and one precision (`analysis.cohorts.setup`). A recipe alone fixes none of them: the
-built-in text depends on the installed packages, and `auto` on the machine.
+The runs of a pair must share their corpus, device and precision (`analysis.cohorts.setup`). The recipe alone does not
+guarantee that: the built-in corpus depends on the installed packages, and `auto` depends on the machine.
 """
 
 from collections.abc import Collection, Sequence
@@ -31,26 +31,27 @@ AnyNode = TypeVar("AnyNode", bound=Node)
 
 
 def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
-    """The study without its finished runs on another built-in text, where they would meet runs on this one.
+    """Returns the study replanned so that all runs use the same version of the built-in corpus.
 
-    They stay if the part that `only` names has no others, so a finished study is found on any machine.
+    Finished runs on another version are trained again if they would be compared with runs on this machine's version.
+    They are kept if the part that `only` selects has no other runs, so a finished study is recognised on any machine.
     """
     plans = [plan for plan in _plans(select(graph, only)) if plan.recipe.corpus.source == "builtin"]
     required = set()
-    for text, on_text in grouped(plans, lambda plan: plan.tokens.hash).items():
-        runs = [Run(plan.folder) for plan in on_text]
-        texts = {run: run.info["data"]["hash"] if run.manifest else text for run in runs}
-        if len(set(texts.values())) > 1:
-            required.add(text)
-            others = [run for run in runs if texts[run] != text]
-            problem = f"{plural(len(others), 'finished run')}, such as {others[0].id}, had another built-in text"
-            log.warning(f"{problem}: training again, since a pair needs one text ({how_to_restore(others[0])})")
-    return _requiring(graph, frozenset(required)) if required else graph
+    for corpus, corpus_plans in grouped(plans, lambda plan: plan.tokens.hash).items():
+        runs = [Run(plan.folder) for plan in corpus_plans]
+        corpora = {run: run.info["data"]["hash"] if run.manifest else corpus for run in runs}
+        if len(set(corpora.values())) > 1:
+            required.add(corpus)
+            others = [run for run in runs if corpora[run] != corpus]
+            problem = f"{plural(len(others), 'finished run')}, such as {others[0].id}, had another built-in corpus"
+            log.warning(f"{problem}: training again, since a pair needs the same corpus ({how_to_restore(others[0])})")
+    return _requiring_corpora(graph, frozenset(required)) if required else graph
 
 
 @listing_once()
-def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
-    graph = replace(graph, required_texts=graph.required_texts | texts)
+def _requiring_corpora(graph: Graph, hashes: frozenset[str]) -> Graph:
+    graph = replace(graph, required_texts=graph.required_texts | hashes)
     moved = {plan.folder: graph.replanned(plan, plan.recipe) for node in graph.nodes for plan in node.plans}
 
     def with_moved_runs(node: AnyNode) -> AnyNode:
@@ -66,13 +67,15 @@ def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
 
 
 def check_device(graph: Graph) -> None:
-    """Raises BadInput if this machine would train a model's missing runs on a device that its finished runs lack."""
+    """Raises BadInput if a model's remaining runs would train on another type of device than its finished runs."""
     plans = [plan for plan in _plans(graph) if plan.recipe.hardware.device == "auto"]
     compared = [plan for plan in plans if plan.folder.name not in graph.tuning_ids]
-    for (model, _), of_model in grouped(compared, lambda plan: (plan.recipe.name, plan.recipe.model.d_model)).items():
-        runs = [Run(plan.folder) for plan in of_model]
+    for (model, _), model_plans in grouped(
+        compared, lambda plan: (plan.recipe.name, plan.recipe.model.d_model)
+    ).items():
+        runs = [Run(plan.folder) for plan in model_plans]
         used = {run.info["hardware"]["device"] for run in runs if run.manifest}
-        here = of_model[0].hardware.device
+        here = model_plans[0].hardware.device
         if not used or here in used or all(run.manifest or run.diverged for run in runs):
             continue
         there = min(used)
@@ -92,47 +95,47 @@ def warn_of_few_seeds(graph: Graph) -> None:
     # Without a second activation, a study may still compare ways to train or fine-tune the first.
     n_pairs = max(map(_n_pairs, models)) or len({recipe.seed for recipe in recipes})
     if n_pairs < ENOUGH_PAIRS:
-        problem = f"that takes {ENOUGH_PAIRS} paired pre-training seeds, and the study has {n_pairs}"
+        problem = f"a verdict needs {ENOUGH_PAIRS} paired pre-training seeds, and the study has {n_pairs}"
         log.warning(f"too few seeds for any verdict: {problem} (list more under axes.seed)")
 
 
 def _n_pairs(recipes: Sequence[Recipe]) -> int:
-    """The most seeds that any two activations of a model have in common."""
+    """Returns the largest number of seeds that any two activations of a model share."""
     by_label = grouped(recipes, lambda recipe: activation_label(recipe.model))
-    seeds = [{recipe.seed for recipe in of_label} for of_label in by_label.values()]
+    seeds = [{recipe.seed for recipe in label_recipes} for label_recipes in by_label.values()]
     return max((len(first & second) for first, second in combinations(seeds, 2)), default=0)
 
 
-class Partners:
-    """Gives each task a begun run of its kind, so that a study goes on in the precision that it began in."""
+class PrecisionReferences:
+    """Finds an existing run of the same kind for each task, so that a resumed study keeps its original precision."""
 
     def __init__(self, graph: Graph):
         self._by_kind: dict[tuple[str, FollowUp | None], Run] = {}
         for node in graph.nodes:
             if node.best is None:
                 continue
-            model = _deciding_precision(node)
+            model = _precision_key(node)
             self._offer(node.run, (model, None))
             for follow_up in node.follow_ups if node.run.manifest else ():
                 for run in graph.follow_up_runs(node, follow_up):
                     self._offer(run, (model, follow_up))
 
     def _offer(self, run: Run, kind: tuple[str, FollowUp | None]) -> None:
-        """Takes the first run that is finished, or else the first that is begun."""
+        """Remembers the first finished run of each kind or, failing that, the first run that has started."""
         earlier = self._by_kind.get(kind)
         if earlier is None or (run.manifest and not earlier.manifest):
-            with suppress(BadInput):  # it is not begun
+            with suppress(BadInput):  # the run has not started
                 if "hardware" in run.info:
                     self._by_kind[kind] = run
 
     def added_to(self, task: Task, node: Node) -> Task:
-        """The node's task with its partner, if it has one."""
-        partner = self._by_kind.get((_deciding_precision(node), task.follow_up))
+        """Returns the node's task with `partner` set to the run whose precision it must match, if there is one."""
+        partner = self._by_kind.get((_precision_key(node), task.follow_up))
         return replace(task, partner=partner.id) if partner else task
 
 
-def _deciding_precision(node: Node) -> str:
-    """The model's name, and the keys by which one machine would choose another precision for it."""
+def _precision_key(node: Node) -> str:
+    """Returns a key of the model's name and of the recipe settings that determine its precision on a given machine."""
     recipe = node.plan.recipe
     return f"{recipe.name} {recipe.model.d_model} {recipe.budget} {recipe.hardware}"
 

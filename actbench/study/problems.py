@@ -1,7 +1,8 @@
-"""Finds what is wrong between a study's keys, such as a claim about an activation that no experiment trains.
+"""Finds inconsistencies between a study's keys, such as a claim about an activation that no experiment trains.
 
-Each key alone has passed schema.py. A function here checks one part of the file, whose `key` it is given, as in
-"experiments.0". It yields all of its problems, so that the user sees them at once; file.py adds their lines.
+schema.py has already validated each key on its own. Each function here checks one part of the file, identified by a
+`key` such as "experiments.0". It yields all problems, so that the user sees them at once; file.py adds the line
+numbers.
 """
 
 import itertools
@@ -36,15 +37,16 @@ from actbench.study.shorter import why_not_shortened
 from actbench.training.hf.import_model import PREFIX
 
 # Runs that differ in a key that begins with one of these have losses that cannot be compared.
-DEFINE_THE_LOSS = ("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")
-NOT_OF_THE_MODEL = (
+LOSS_DEFINING_KEYS = ("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")
+# Bookkeeping and activation keys, which are ignored when short runs are compared with their long runs.
+NON_MODEL_KEYS = (
     *("name", "seed", "hardware.compile", "logging.", "checkpoint.", "validation.every_steps"),
     *("model.activation", "optimizer.activation"),
 )
 
 
 class _PlannedRuns:
-    """Which activations a study trains, in which models and on which seeds. A model is known by its recipe's name.
+    """Which activations a study trains, in which models and on which seeds. A model is identified by recipe name.
 
     The methods take an activation as a study file gives it: by its name, or by its label in the report.
     """
@@ -68,7 +70,7 @@ class _PlannedRuns:
         for variant in (name, _variant_of(activation)):
             if variant in by_variant:
                 return by_variant[variant]
-        # No such run has softmax. The name alone is still clear if the activation has only one attention.
+        # No run has this activation with softmax. Its bare name is still unambiguous if it has only one attention.
         variants = [variant for variant in by_variant if activation_in_label(variant) == name]
         return by_variant[variants[0]] if len(variants) == 1 else set()
 
@@ -101,12 +103,12 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]], *, is_comp
             yield from _follow_up_problems(follow_up, f"{key}.follow_ups.{j}", recipes[i])
         yield from _missing_baseline(study, i, {recipe.name for recipe in recipes[i]}, runs)
 
-    if not re.fullmatch(r"stated[a-z0-9._-]{0,62}\.json", study.record):  # any other might be a file of the report
-        yield "record", f"'{study.record}' is no name for it", "write stated-NAME.json, in lower case"
+    if not re.fullmatch(r"stated[a-z0-9._-]{0,62}\.json", study.record):  # other names could overwrite a report file
+        yield "record", f"'{study.record}' is not a valid file name here", "write stated-NAME.json, in lower case"
     if study.exchange_rate:
         yield from _exchange_rate_problems(all_recipes)
         if study.baselines:
-            yield "exchange_rate", "needs one baseline for all models", "leave it or 'baselines' out"
+            yield "exchange_rate", "needs one baseline for all models", "remove either it or 'baselines'"
     if study.approximation is not None:
         yield from _approximation_problems(study.approximation)
     if not all_recipes or not is_complete:  # the activations of the invalid recipes would seem to be missing
@@ -116,7 +118,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]], *, is_comp
         yield from wrong
         return  # every claim would seem to lack its pairs
     yield from _shorter_problems("controls", "control", study.controls, study, runs)
-    unpaired = list(_shorter_problems("first_looks", "first look", study.first_looks, study, runs))
+    unpaired = list(_shorter_problems("first_looks", "shorter version", study.first_looks, study, runs))
     yield from unpaired or _first_looks_problems(study, all_recipes)
     yield from _comparison_problems(study, runs)
     yield from _conflicting_claims(study)
@@ -126,7 +128,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]], *, is_comp
         if claim.about == "shapes":
             yield from _shapes_problems(claim, key, all_recipes)
         else:
-            yield from _unknown_rival(claim, key, study)
+            yield from _unknown_comparison(claim, key, study)
             yield from unmeasured(claim, key, study, recipes)
 
 
@@ -139,7 +141,7 @@ def _baselines_problems(study: Study, runs: _PlannedRuns) -> Problems:
 
 
 def _shorter_problems(heading: str, noun: str, pairs: dict[str, str], study: Study, runs: _PlannedRuns) -> Problems:
-    """Finds a control or a first look that cannot be paired with its model."""
+    """Finds entries of `controls` or `first_looks` whose shorter runs cannot be paired with their model's runs."""
     for model, shorter in pairs.items():
         key, baseline = f"{heading}.{model}", study.baseline_of(model)
         unknown = [name for name in (model, shorter) if name not in runs.models]
@@ -152,30 +154,34 @@ def _shorter_problems(heading: str, noun: str, pairs: dict[str, str], study: Stu
 
 
 def _first_looks_problems(study: Study, recipes: Sequence[Recipe]) -> Problems:
-    """Finds a first look that compares with another baseline, and a claim that would be judged on a first look."""
-    for model, first_look in study.first_looks.items():
+    """Finds short runs that differ from their long runs in more than length, and claims that would cover them too."""
+    for model, short_model in study.first_looks.items():
         baseline = study.baseline_of(model)
-        if study.baseline_of(first_look) != baseline:
-            hint = f"add {first_look}: {baseline} to baselines"
-            yield f"first_looks.{model}", f"{first_look} has another baseline than {model}", hint
-        short, long = ([recipe for recipe in recipes if recipe.name == name] for name in (first_look, model))
-        if short and long and (keys := min((_keys_besides_length(short[0], each) for each in long), key=len)):
-            message = f"{first_look} differs from {model} in {', '.join(keys)}, and not only in its length"
+        if study.baseline_of(short_model) != baseline:
+            hint = f"add {short_model}: {baseline} to baselines"
+            yield f"first_looks.{model}", f"{short_model} and {model} have different baselines", hint
+        short = [recipe for recipe in recipes if recipe.name == short_model]
+        long = [recipe for recipe in recipes if recipe.name == model]
+        if not short or not long:
+            continue
+        keys = min((_keys_besides_length(short[0], each) for each in long), key=len)
+        if keys:
+            message = f"{short_model} differs from {model} in {', '.join(keys)}, and not only in its length"
             yield f"first_looks.{model}", message, "give both the same values"
     for key, claim in _claims_by_key(study):
         if study.first_looks and claim.model is None:
-            yield key, "the claim is about all models, and so about a first look too", f"name its model in {key}.model"
+            yield key, "the claim is about all models, including the short runs", f"name its model in {key}.model"
 
 
 def _keys_besides_length(short: Recipe, long: Recipe) -> list[str]:
-    """The keys in which two recipes differ, other than those of the length, the activation and the bookkeeping."""
+    """Returns the keys in which two recipes differ, ignoring training length, activation and bookkeeping."""
     keys = changes(short.model_dump(mode="json"), long.model_dump(mode="json"))
-    ignored = (*FOLLOW_THE_LENGTH, *NOT_OF_THE_MODEL)
+    ignored = (*FOLLOW_THE_LENGTH, *NON_MODEL_KEYS)
     return [key for key in keys if not key.startswith(ignored) and key != "model.attention"]
 
 
 def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns) -> Problems:
-    """Finds an experiment without its baseline. That may be in another one, which trains one of the same models."""
+    """Finds an experiment that lacks its baseline. Another experiment that trains the same model may provide it."""
     if study.baselines.keys() - runs.models:  # a misspelt model is the mistake, and has its own message
         return
     others = models - study.baselines.keys()
@@ -195,12 +201,12 @@ def _keys_set_twice(experiment: Experiment, key: str) -> Problems:
 
 
 def _grid_problems(experiment: Experiment, key: str) -> Problems:
-    """Finds keys that cannot be tuned, and options that need another grid."""
+    """Finds keys that cannot be tuned, and options that do not fit the experiment's grid."""
     for name in experiment.grid:
         if name == "seed":
             yield f"{key}.grid.seed", "seeds are not tuned", "axes.seed trains several"
-        elif name.startswith(DEFINE_THE_LOSS):
-            yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
+        elif name.startswith(LOSS_DEFINING_KEYS):
+            yield f"{key}.grid.{name}", "it changes what the loss measures, so no value is best", "put it under axes"
         elif name == "model.attention":
             yield f"{key}.grid.{name}", "it is compared, not tuned", "put it under axes"
         elif "." not in name or "," in name:
@@ -214,19 +220,19 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
         if getattr(experiment, option) and (len(experiment.grid) > 1 or len(rates) < 2):
             yield f"{key}.{option}", f"needs a grid with several values of {RATE}, and no other key", hint
     if experiment.grid and experiment.recipe.startswith(PREFIX):
-        yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
+        yield f"{key}.grid", "a published model is not trained, so there is nothing to tune", "leave it out"
 
 
 def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> Problems:
-    """Finds what keeps a follow-up from running on the models of its experiment."""
+    """Finds what prevents a downstream job from running on the models of its experiment."""
     families = {recipe.model.family for recipe in recipes}
     if isinstance(follow_up, ZeroShotFollowUp) and families - {"gpt"}:
-        yield key, "zero-shot evaluation needs a decoder, a model of family gpt", ""
+        yield key, "zero-shot evaluation needs a GPT (model.family: gpt)", ""
     if not isinstance(follow_up, FinetuneFollowUp):
         return
     if follow_up.finetune.startswith("squad") and families - {"bert"}:
         yield key, "fine-tuning on SQuAD needs a BERT", ""
-    # A mode that needs coefficients skips the runs that have none. That is a mistake only if it skips them all.
+    # A mode that needs coefficients skips the models that have none. That is a mistake only if it skips every model.
     mode = follow_up.settings.tune
     if mode in WITHOUT_COEFFICIENTS and recipes and not any(expected_runs(follow_up, recipe) for recipe in recipes):
         hint = f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"
@@ -235,7 +241,7 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
 
 
 def _missing_data(follow_up: FinetuneFollowUp, key: str) -> Problems:
-    """Finds the files, tasks and folders of a fine-tuning that do not exist."""
+    """Finds the files, tasks and folders that a fine-tuning job names and that do not exist."""
     for k, test in enumerate(follow_up.transfer):
         if not Path(test.data).is_file():
             why = "not a file" if Path(test.data).exists() else "no such file"
@@ -296,7 +302,7 @@ def _comparison_problems(study: Study, runs: _PlannedRuns) -> Problems:
 
 
 def _is_compared_anyway(first: str, second: str, baseline: str, labels: set[str]) -> bool:
-    """Whether one of the two is the baseline, and the report pairs the other with it without being asked."""
+    """Whether one of the two activations is the baseline, and the report already compares the other with it."""
     if baseline not in (first, second):
         return False
     other = second if first == baseline else first
@@ -311,7 +317,7 @@ def _claims_by_key(study: Study) -> Iterator[tuple[str, Claim]]:
 
 
 def _conflicting_claims(study: Study) -> Problems:
-    """Finds claims under both keys, and claims about the same comparison, which would get two chances."""
+    """Finds the use of both `claim` and `claims`, and two claims on one comparison, which would be tested twice."""
     if study.claim is not None and study.claims:
         yield "claims", "the study has both 'claim' and 'claims'", "list them all under 'claims', with 'claim: null'"
     for (i, first), (j, second) in itertools.combinations(enumerate(study.claims), 2):
@@ -345,10 +351,10 @@ def _claim_problems(claim: Claim, key: str, study: Study, runs: _PlannedRuns) ->
 
 
 def _shapes_problems(claim: Claim, key: str, recipes: Sequence[Recipe]) -> Problems:
-    """Finds keys that only a difference has, and models whose layers learn no functions to compare."""
+    """Checks a claim about shapes: finds keys that do not apply, and models without learnable functions to compare."""
     for name in ("against", "measure", "task", "train_size", "direction", "margin"):
         if getattr(claim, name):
-            yield f"{key}.{name}", "a claim about shapes has none", "leave it out"
+            yield f"{key}.{name}", "does not apply to a claim about shapes", "leave it out"
     activation = short_name(activation_in_label(claim.activation))
     for recipe in recipes:
         if claim.model not in (None, recipe.name) or short_name(recipe.model.activation_name) != activation:
@@ -357,18 +363,22 @@ def _shapes_problems(claim: Claim, key: str, recipes: Sequence[Recipe]) -> Probl
         if recipe.model.n_layers < 2:
             yield f"{key}.about", f"{recipe.name} has only one layer", "raise model.n_layers"
         elif not has_coefficients(spec.name, spec.options):
-            yield f"{key}.activation", f"'{activation}' learns no shape", "name a function with coefficients, as raf"
+            yield (
+                f"{key}.activation",
+                f"'{activation}' has no learnable shape",
+                "name a function with coefficients, as raf",
+            )
 
 
-def _unknown_rival(claim: Claim, key: str, study: Study) -> Problems:
-    rivals = [pair.against for pair in study.comparisons if pair.activation == claim.activation]
-    if claim.against not in (None, study.baseline_of(claim.model), *rivals):
+def _unknown_comparison(claim: Claim, key: str, study: Study) -> Problems:
+    compared_with = [pair.against for pair in study.comparisons if pair.activation == claim.activation]
+    if claim.against not in (None, study.baseline_of(claim.model), *compared_with):
         hint = f"add {{activation: {claim.activation}, against: {claim.against}}} to comparisons"
         yield f"{key}.against", f"the study does not compare '{claim.activation}' with '{claim.against}'", hint
 
 
 def _too_few_pairs(claim: Claim, key: str, study: Study, runs: _PlannedRuns) -> Problems:
-    """Names the claim's model with the fewest pairs, if they are too few. A pair is a seed that both sides have."""
+    """Finds a claim with too few pairs, and names the model with the fewest. A pair is a seed shared by both sides."""
     n_pairs = {}
     for model in runs.models_with(claim.activation):
         if claim.model in (None, model):
@@ -380,8 +390,8 @@ def _too_few_pairs(claim: Claim, key: str, study: Study, runs: _PlannedRuns) -> 
         return
     model, fewest = min(n_pairs.items(), key=lambda item: item[1])
     if fewest < ENOUGH_PAIRS:
-        rival = claim.against or "the baseline"
+        baseline = claim.against or "the baseline"
         message = f"a claim needs {ENOUGH_PAIRS} pre-training seeds to be judged, and {model} has {fewest}"
         if claim.about == "result":
-            message += f", with {rival}'s among them"
+            message += f" shared with {baseline}"
         yield key, message, "leave the claim out or add seeds"

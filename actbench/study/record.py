@@ -1,6 +1,6 @@
-"""`study.json` in a study's folder: which runs the study has made, and all else that its report is written from.
+"""`study.json` in a study's folder: the list of the study's runs, and everything else that its report needs.
 
-With it, a report needs neither the recipes nor the data nor the code of an activation.
+With this file, a report can be written without the recipes, the data or the activations' code.
 """
 
 from collections.abc import Iterable
@@ -24,21 +24,24 @@ from actbench.study.reading.snapshot import Snapshot
 
 @dataclass(frozen=True, kw_only=True)
 class StudyRecord:
-    """Runs are given by their ids, and paths are relative to the study's folder. `runs` may not all be begun."""
+    """The contents of `study.json`.
+
+    Runs are given by their ids, and some may not have started yet. Paths are relative to the study's folder.
+    """
 
     text: StudyText
     baseline: str
     baselines: dict[str, str]
-    chosen: tuple[str, ...]  # the keys of its grids
-    runs: tuple[str, ...]  # those that are compared
+    chosen: tuple[str, ...]  # the keys that a grid search tunes
+    runs: tuple[str, ...]  # the runs that take part in comparisons
     tuning_runs: tuple[str, ...]
-    grids: tuple[tuple[str, ...], ...]  # the tuning runs of each grid that has made its choice
-    shorter: dict[str, str]  # the baseline's runs on a smaller budget, by the run that each shortens
-    waiting: int  # runs whose ids depend on tuning runs that have not ended
-    stated: str  # the file that dates its claims
+    grids: tuple[tuple[str, ...], ...]  # the tuning runs of each grid whose best point is known
+    shorter: dict[str, str]  # the baseline's runs on a smaller budget, by the id of the full-budget run
+    waiting: int  # the number of runs whose ids depend on tuning runs that have not ended
+    stated: str  # the file that records when the claims were stated
     fits: StoredFits | None = None
-    file: str = ""  # the study's own
-    file_hash: str = ""  # of that file's data
+    file: str = ""  # the study file
+    file_hash: str = ""  # the hash of the study file's data
     working_folder: str | None = None  # None after an import
     snapshot: Snapshot | None = None
     format: int = 1
@@ -53,7 +56,7 @@ class StudyRecord:
 
 
 def read_record(folder: Path) -> StudyRecord | None:
-    """None if the folder has no record, as before a study's first run. Raises BadInput for a damaged one."""
+    """Reads the folder's `study.json`; None if there is none, as before the first run. Raises BadInput if damaged."""
     path = folder / STUDY_RECORD
     try:
         return TypeAdapter(StudyRecord).validate_json(path.read_bytes())
@@ -65,33 +68,41 @@ def read_record(folder: Path) -> StudyRecord | None:
 
 
 def as_json(record: StudyRecord) -> bytes:
-    """The contents of its file."""
+    """Serialises the record as the contents of `study.json`."""
     return TypeAdapter(StudyRecord).dump_json(record, indent=1) + b"\n"
 
 
 def write_record(record: StudyRecord, folder: Path) -> None:
-    """Replaces the folder's record."""
+    """Writes the folder's `study.json` atomically, replacing any earlier one."""
     folder.mkdir(parents=True, exist_ok=True)
     write_bytes(folder / STUDY_RECORD, as_json(record))
 
 
-def begun_runs(record: StudyRecord, folder: Path, ids: Iterable[str]) -> list[Run]:
-    """The runs as an export has them, without the user's folders, so that a reviewer gets the same tables."""
+def started_runs(record: StudyRecord, folder: Path, ids: Iterable[str]) -> list[Run]:
+    """Returns the runs among `ids` that have started.
+
+    The user's folders are removed from their paths, as in an export, so that a reviewer gets the same tables.
+    """
     here = record.working_folder_from(folder)
     return [PublicRun(folder.parent / name, here) for name in ids if (folder.parent / name / "run.json").is_file()]
 
 
 def write_report_of(record: StudyRecord, folder: Path) -> tuple[Table | None, int]:
-    """Returns the table of verdicts, or None if no compared run is finished, and the number of finished runs."""
-    begun = {run.id: run for run in begun_runs(record, folder, record.all_ids)}
-    n_finished = sum(run.manifest is not None for run in begun.values())
-    compared = [begun[name] for name in record.runs if name in begun]
+    """Writes the study's report. Returns the table of verdicts and the number of finished runs.
+
+    If no compared run is finished, nothing is written and the table is None.
+    """
+    started = {run.id: run for run in started_runs(record, folder, record.all_ids)}
+    n_finished = sum(run.manifest is not None for run in started.values())
+    compared = [started[name] for name in record.runs if name in started]
     if all(run.manifest is None for run in compared):
         return None, n_finished
     log.info(f"writing {folder / 'report.html'}")
     files = without_folders(dict(record.text.files), record.working_folder_from(folder))
     text = replace(record.text, not_begun=record.waiting + len(record.runs) - len(compared), files=files)
     baseline = Baselines(record.baseline, record.baselines) if record.baselines else record.baseline
-    grids = [[begun[name] for name in grid] for grid in record.grids if begun.keys() >= set(grid)]
-    shorter = {full: begun[name] for full, name in record.shorter.items() if name in begun and begun[name].manifest}
+    grids = [[started[name] for name in grid] for grid in record.grids if started.keys() >= set(grid)]
+    shorter = {
+        full: started[name] for full, name in record.shorter.items() if name in started and started[name].manifest
+    }
     return write_report(folder, text, compared, baseline, record.chosen, record.fits, grids, shorter), n_finished

@@ -1,4 +1,4 @@
-"""Says why a plan trains a run although one of its model, activation and seed is finished."""
+"""Explains why a run will be trained although a finished run has the same model, activation and seed."""
 
 from collections import Counter
 from contextlib import suppress
@@ -13,27 +13,27 @@ from actbench.study.graph import Graph
 from actbench.training.identity import name_prefix
 from actbench.training.plan import Plan
 
-HASH = "[0-9a-f]" * 8  # with which a run's name ends
+HASH = "[0-9a-f]" * 8  # a glob for the hash at the end of a run's name
 NAMED_KEYS = 3
-WITHOUT_EFFECT = "Every such key is part of a run's name, even where it changes nothing"
+WITHOUT_EFFECT = "Every such key is part of a run's name, even if it has no effect"
 
 
 def retraining_notes(graph: Graph) -> list[str]:
-    """A sentence for each activation, and each set of keys in which its finished runs differ from the planned ones."""
-    of_study = {plan.folder for node in graph.nodes for plan in node.all_plans}
+    """Returns one note for each activation and each set of keys in which its finished and planned runs differ."""
+    study_folders = {plan.folder for node in graph.nodes for plan in node.all_plans}
     counts: Counter[tuple[str, tuple[str, ...], bool]] = Counter()
     for node in graph.nodes:
         plan = node.plan
         if not isinstance(plan, Plan) or node.run.manifest is not None:
             continue
-        others = set(graph.runs.glob(f"{escape(name_prefix(plan.recipe))}-{HASH}")) - of_study
+        others = set(graph.runs.glob(f"{escape(name_prefix(plan.recipe))}-{HASH}")) - study_folders
         differences = [keys for folder in sorted(others) if (keys := _differing_keys(plan.recipe, Run(folder)))]
         if differences:
             counts[node.activation, min(differences, key=len), bool(plan.model["activation_parameters"])] += 1
     notes = []
     for (activation, keys, has_coefficients), n_runs in counts.items():
         named = join([*keys[:NAMED_KEYS], *(["more"] if len(keys) > NAMED_KEYS else [])])
-        note = f"{activation} is trained again, in {plural(n_runs, 'run')}: the finished ones have another {named}."
+        note = f"{activation} is trained again, in {plural(n_runs, 'run')}: the finished runs differ in {named}."
         if not has_coefficients and all(key.startswith("optimizer.activation") for key in keys):
             note += f" {WITHOUT_EFFECT}: {activation} has no coefficients. A class can set its own lr_multiplier."
         notes.append(note)
@@ -41,7 +41,7 @@ def retraining_notes(graph: Graph) -> list[str]:
 
 
 def _differing_keys(recipe: Recipe, run: Run) -> tuple[str, ...]:
-    """Empty for a run that is unfinished or unreadable."""
+    """Returns the keys in which `recipe` differs from the run's recipe; none if the run is unfinished or unreadable."""
     with suppress(BadInput):
         if run.manifest is not None:
             return tuple(changes(_settings(recipe), _settings(run.recipe)))
@@ -49,6 +49,9 @@ def _differing_keys(recipe: Recipe, run: Run) -> tuple[str, ...]:
 
 
 def _settings(recipe: Recipe) -> dict[str, object]:
-    """A user's activation is recorded under the name of its copy, so its name is left out."""
+    """Returns the recipe's settings for comparison, without logging, checkpointing and the activation's name.
+
+    The name is left out because a run records a user's activation under the name of its own copy of the file.
+    """
     left_out = {"logging": True, "checkpoint": True, "model": {"activation": {"name"}}}
     return recipe.model_dump(mode="json", exclude=left_out)  # type: ignore[arg-type]

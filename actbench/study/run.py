@@ -1,4 +1,4 @@
-"""Runs a study: launches unfinished runs, then their follow-ups as each one finishes, and writes the report."""
+"""Runs a study: launches its unfinished runs, then each run's downstream jobs, and writes the report."""
 
 import os
 from collections.abc import Callable, Collection
@@ -30,7 +30,7 @@ from actbench.study.location import Location, check_name_is_free
 from actbench.study.pairing import check_device, on_one_text
 from actbench.study.reading.changes import Changes
 from actbench.study.reading.snapshot import as_json_data, file_hash
-from actbench.study.record import StudyRecord, begun_runs, write_record, write_report_of
+from actbench.study.record import StudyRecord, started_runs, write_record, write_report_of
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.schema import Study
 from actbench.study.selection import select
@@ -43,7 +43,8 @@ STOPPED = "study stopped; the same command resumes from here"
 # The keys of a study that its report reads.
 WHAT_IS_TESTED = ("claim", "claims", "comparisons", "baseline", "baselines", "controls", "first_looks")
 HOW_IT_IS_SHOWN = ("title", "about", "note", "margin", "beside_evidence")
-RECORDING_SHARE = 0.02  # of the time, at most, goes into updating the record of a study with thousands of runs
+# the maximum fraction of time spent on updating study.json, which is slow with thousands of runs
+RECORDING_SHARE = 0.02
 
 
 @dataclass
@@ -56,7 +57,7 @@ class Outcome:
     verdicts: Table | None = field(default=None, compare=False)
 
     def facts(self) -> dict[str, object]:
-        """JSON data."""
+        """Returns the outcome as JSON data."""
         report = None if self.report is None else str(self.report)
         return {"report": report, "finished": self.finished, "failed": self.failed}
 
@@ -87,12 +88,16 @@ def run_study(
 ) -> Outcome:
     """Runs the unfinished part of a study and writes its report. Finished runs are recognised by their content.
 
-    A failed run does not stop the others, and is rerun only with `retry`. Raises Interrupted after a signal, once
-    active runs have saved their state; calling again resumes. The claim and comparisons are recorded before
-    anything runs; raises BadInput where that record is damaged. With `only` or `seeds`, a part is trained (see
-    `select`); the report still covers all finished runs. `on_progress` is called whenever a task ends. `on_verdicts`
-    gets a model's verdicts as soon as its pre-training runs have ended, and a claim's as soon as its own runs have,
-    unless that is the end of the study.
+    A failed run does not stop the others, and is rerun only with `retry`. With `only` or `seeds`, only a part of the
+    study is trained (see `select`), but the report still covers all finished runs. The claims and comparisons are
+    recorded before anything runs.
+
+    `on_progress` is called whenever a task ends. `on_verdicts` is called with a model's verdicts as soon as its
+    pre-training runs have ended, and with a claim's verdict as soon as that claim's runs have ended. It is not called
+    for the study's last task.
+
+    Raises BadInput if the record of the claims is damaged. Raises Interrupted after a signal, once the active runs have
+    saved their state; calling again resumes.
     """
     check_name_is_free(graph.file, graph.folder, graph.study.record)
     graph = on_one_text(graph, only)
@@ -142,9 +147,9 @@ def run_study(
 
 
 def report_study(graph: Graph) -> tuple[Path | None, int]:
-    """Writes the report of what is finished, and returns its page, if any, and the number of finished runs.
+    """Writes the report on the finished runs. Returns the path of its page, if any, and the number of finished runs.
 
-    The report names runs that were begun and are not finished. Raises BadInput where the record of the claim is
+    The report also lists the runs that have started but not finished. Raises BadInput if the record of the claims is
     damaged.
     """
     check_name_is_free(graph.file, graph.folder, graph.study.record)
@@ -153,7 +158,10 @@ def report_study(graph: Graph) -> tuple[Path | None, int]:
 
 
 def report_recorded(location: Location, changes: Changes) -> tuple[Path | None, int]:
-    """As `report_study`, for the runs in the study's record. Only a file that was edited is read, with `changes`."""
+    """Like `report_study`, but for the runs listed in `study.json`.
+
+    The study file is loaded, with `changes`, only if it has been edited since the study ran.
+    """
     record = location.record
     assert record is not None
     if location.is_edited:
@@ -164,9 +172,9 @@ def report_recorded(location: Location, changes: Changes) -> tuple[Path | None, 
 
 
 def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> StudyRecord:
-    """The record with the file's present words and claims. New claims are checked against the experiments."""
+    """Updates the record with the study file's current text and claims, checking new claims against the experiments."""
     snapshot = record.snapshot
-    assert snapshot is not None, "a study with a file has one"
+    assert snapshot is not None, "a study with a file has a snapshot"
     source = read_chain(location.file)
     now, before = as_json_data(source.data), snapshot.study
     if all(now.get(key) == before.get(key) for key in WHAT_IS_TESTED):
@@ -174,7 +182,7 @@ def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> St
         text = replace(record.text, **{key: getattr(study, key) for key in HOW_IT_IS_SHOWN})
     else:
         study = load_study(location.file, changes).study
-        n_finished = sum(run.manifest is not None for run in begun_runs(record, location.folder, record.all_ids))
+        n_finished = sum(run.manifest is not None for run in started_runs(record, location.folder, record.all_ids))
         means = tuple(mean for mean in record.text.means if any(map(mean.is_claimed_by, study.all_claims)))
         text = _text(study, _statements(study, location.folder, means, n_finished), means)
         text = replace(text, added=record.text.added, files=record.text.files)
@@ -187,7 +195,7 @@ def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> St
 
 def _report(graph: Graph) -> Outcome:
     record = _record(graph)
-    if begun_runs(record, graph.folder, record.all_ids):
+    if started_runs(record, graph.folder, record.all_ids):
         write_record(record, graph.folder)
     verdicts, finished = write_report_of(record, graph.folder)
     return Outcome(None if verdicts is None else graph.folder / "report.html", finished, verdicts=verdicts)
@@ -252,10 +260,10 @@ class _Recorder:
 def _statements(
     study: Study, folder: Path, means: tuple[PlannedMean, ...], finished: int, *, record: bool = False
 ) -> tuple[Statement, ...]:
-    """Returns the statements recorded at earlier launches, followed by the current one if it differs.
+    """Returns the statements recorded at earlier launches, followed by the current statement if it differs.
 
-    Empty if there is no record. `record` appends the current statement, creating the record if the study claims or
-    compares anything. Raises BadInput where the record is damaged.
+    The result is empty if nothing has been recorded. With `record`, the current statement is appended to the file,
+    which is created if the study has any claims or comparisons. Raises BadInput if that file is damaged.
     """
     path = folder / study.record
     try:

@@ -14,7 +14,7 @@ from actbench.store import Run, claim
 from actbench.study.graph import Graph
 from actbench.study.node import Node
 from actbench.study.pace import Pace, size_of
-from actbench.study.pairing import Partners
+from actbench.study.pairing import PrecisionReferences
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.plan import Plan
 from actbench.training.runtime import hardware
@@ -22,24 +22,24 @@ from actbench.training.runtime import hardware
 
 @dataclass(frozen=True)
 class TaskEnded:
-    """A task has ended, as number `done` of `total`. `summary` has its result in a few words."""
+    """The event that a task has ended, as number `done` of `total`. `summary` gives its result in a few words."""
 
     task: Task
     done: int
     total: int
     summary: str
     has_failed: bool
-    seconds_left: float | None  # None on a cluster, at the end, and while too little is done to tell
-    follow_ups_left: int = 0  # those that `seconds_left` leaves out, since it is the time of the pre-trainings
+    seconds_left: float | None  # None on a cluster, at the end, and until enough tasks have ended for an estimate
+    follow_ups_left: int = 0  # downstream jobs that `seconds_left` does not include, while it covers only pre-training
 
     def __str__(self) -> str:
         left = "" if self.seconds_left is None else f"; about {duration(self.seconds_left)} left"
         if left and self.follow_ups_left:
-            left += f", then {plural(self.follow_ups_left, 'follow-up')}"
+            left += f", then {plural(self.follow_ups_left, 'downstream job')}"
         return f"[{self.done}/{self.total}] {self.task.title}: {self.summary}{left}"
 
     def to_text(self, width: int) -> str:
-        """Its line for a terminal of this width, broken only between words."""
+        """Formats the progress line for a terminal of this width, wrapping only between words."""
         return textwrap.fill(str(self), width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
 
 
@@ -57,7 +57,7 @@ class Scheduler:
         on_progress: Callable[[TaskEnded], None],
         study: Graph | None = None,
     ):
-        """`study` is the whole, if `graph` has only a part of it."""
+        """If `graph` is only a part of a study, `study` is the whole study."""
         self.study = study or graph
         self.warned: set[tuple[str, str]] = set()
         self.graph, self.retry, self.on_progress = graph, retry, on_progress
@@ -65,17 +65,17 @@ class Scheduler:
         self.pace = Pace(jobs or 1)
         self.submitted: dict[str, int | None] = {}  # by run id: its `_failed_at` when it was submitted
         self.under_way: dict[str, Task] = {}  # by run id: what was submitted and has not yet ended
-        self.tuning: set[str] = set()  # the tuning runs among them
+        self.tuning: set[str] = set()  # the ids of the tuning runs in `under_way`
         self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
         self.total = self.done = 0  # tasks
 
     @cached_property
-    def partners(self) -> Partners:
-        """They are looked for once, and only if there is a task."""
-        return Partners(self.study)
+    def precision_references(self) -> PrecisionReferences:
+        """The existing runs whose precision new runs must match. Cached, and computed only once a task needs it."""
+        return PrecisionReferences(self.study)
 
     def first_tasks(self) -> list[Task]:
-        """The tasks that are runnable at the start. Also counts those that will follow."""
+        """Returns the tasks that can start at once, and sets `total`, which also counts the tasks that will follow."""
         nodes = self.graph.nodes
         tasks = self._new_tasks(node for node in nodes if not node.tuning_runs)
         self.tuning = self.submitted.keys() & self.graph.tuning_ids
@@ -115,16 +115,17 @@ class Scheduler:
         return tasks
 
     def model_completed_by(self, task: Task) -> str | None:
-        """The name of the model whose last pre-training run this was, if it was one."""
-        if task.recipe is None or self.tuning:  # during tuning, runs wait that are not yet submitted
+        """Returns the model's name if `task` was that model's last pre-training run, and None otherwise."""
+        if task.recipe is None or self.tuning:  # during tuning, some runs are not submitted yet
             return None
         nodes = [node for node in self.graph.nodes if node.model == task.recipe.name]
         return None if any(node.run.id in self.under_way for node in nodes) else task.recipe.name
 
     def _time_left(self, ended: Task) -> tuple[float | None, int]:
-        """The seconds that are left, and the number of follow-ups that they leave out.
+        """Returns the estimated seconds left, and the number of downstream jobs that this estimate leaves out.
 
-        Follow-ups come after the pre-trainings, and may take seconds or hours. So each kind is timed on its own.
+        Downstream jobs come after pre-training and may take seconds or hours, so the two kinds of task are timed
+        separately.
         """
         if self.jobs is None:
             return None, 0
@@ -145,7 +146,10 @@ class Scheduler:
         return self.pace.seconds_for(pretrainings), n_follow_ups
 
     def _after_tuning(self) -> list[Task]:
-        """Once all tuning runs have ended: those of rates that extend a grid or, without any, the runs that waited."""
+        """Returns the tasks that can start once all tuning runs have ended, and none before that.
+
+        These are the tuning runs that extend a grid or, if no grid is extended, the runs that waited for tuning.
+        """
         if self.tuning:
             return []
         known = self.graph.tuning_ids
@@ -166,13 +170,13 @@ class Scheduler:
                 run_ids = tuple(run_id for run_id in task.run_ids if run_id not in self.submitted)
                 if run_ids:
                     task = replace(task, run_ids=run_ids, shares_code=self._shares_code(task, node))
-                    tasks.append(self.partners.added_to(task, node))
+                    tasks.append(self.precision_references.added_to(task, node))
                     self.under_way |= dict.fromkeys(run_ids, task)
                     self.submitted |= {run_id: _failed_at(self.graph.runs / run_id) for run_id in run_ids}
         return tasks
 
     def _shares_code(self, task: Task, node: Node) -> bool:
-        """Whether the task's run is compiled together with others. Warns if it would be, but for the compiler."""
+        """Whether the task's run shares compiled code with other runs. Warns if only a missing compiler prevents it."""
         is_local = self.jobs is not None
         if not is_local or task.recipe is None or not self.study.shares_code(task.recipe):
             return False
@@ -182,10 +186,11 @@ class Scheduler:
         return True
 
     def warn_once(self, task: Task, warning: str) -> None:
-        """Passes on a task's warning, unless another has given it.
+        """Logs a task's warning, unless another task has already given the same warning.
 
-        The follow-ups of a model's runs give the same warnings, but for the run's name and for counts that depend on
-        the seed, such as that of the examples that are too long. What stands before a colon says what it is about.
+        The downstream jobs of one model repeat their warnings, which differ only in the run's name and in counts that
+        depend on the seed, such as the number of truncated examples. So the name, and all numbers after the first
+        colon, are ignored in the comparison.
         """
         model, kind = "", warning
         if task.parent:
@@ -199,9 +204,9 @@ class Scheduler:
     def _record_failure(self, runs: list[Run], reason: str) -> str:
         """Records the reason in the folder of each of a task's runs that has failed, and returns a summary."""
         failed = [run for run in runs if run.manifest is None]
-        begun = [run for run in failed if run.folder.exists()] or failed[:1]
+        started = [run for run in failed if run.folder.exists()] or failed[:1]
         for run in failed:
-            if run not in begun:  # it did not fail itself: the same command tries it again
+            if run not in started:  # the run never started, so the same command tries it again
                 self.unrecorded[run.id] = f"not reached: {reason}"
             elif _failed_at(run.folder) in (None, self.submitted.get(run.id)):  # this attempt has recorded nothing
                 try:
@@ -220,7 +225,7 @@ def _failed_at(folder: Path) -> int | None:
 
 
 def _summary(runs: list[Run]) -> str:
-    """A few words on the results of a task whose runs are finished."""
+    """Summarises the results of a task's finished runs in a few words."""
     n_constant = sum(run.answers_constantly for run in runs)
     if len(runs) > 1:
         return f"{len(runs)} runs finished" + (f", {n_constant} with a constant answer" if n_constant else "")

@@ -1,6 +1,6 @@
-"""The keys of a study file. The text under each is its entry in docs/reference/study-keys.md.
+"""The keys of a study file. The docstring under each key is its entry in docs/reference/study-keys.md.
 
-problems.py has the rules that hold between the keys.
+problems.py checks the rules that involve several keys.
 """
 
 from typing import Annotated, Any
@@ -19,7 +19,7 @@ RATE = "optimizer.lr"  # the only key whose grid can be extended, interpolated o
 
 
 def keys_of(axis: str) -> list[str]:
-    """The recipe keys in an axis's name, as in "model.d_model, model.d_ff"."""
+    """Splits the name of an axis, such as "model.d_model, model.d_ff", into its recipe keys."""
     return [key.strip() for key in axis.split(",")]
 
 
@@ -27,26 +27,28 @@ class Experiment(Section):
     """A base recipe, run with every combination of the axes' values."""
 
     recipe: PathText
-    """a recipe's name, a path relative to the study file (or else to one that it extends), or a
-    published model as `hf:MODEL`"""
+    """a recipe's name, a path relative to the study file (or else to a file that it extends), or a published model as
+    `hf:MODEL`"""
     axes: dict[str, Annotated[list[Any], Field(min_length=1)]]
-    """keys of the recipe, or whole sections, each with a list of values. Every combination is a run. The first key
-    varies slowest: with `seed` first, whole pairs finish early. Keys that [vary together](studies.md#model-sizes) are
-    separated by commas, as in `model.d_model, model.d_ff: [[64, 256], [128, 512]]`"""
+    """the sweep: keys of the recipe, or whole sections, each with a list of values. Every combination is a run. The
+    first key varies slowest, so with `seed` first, complete pairs finish early. Keys that [vary
+    together](studies.md#model-sizes) are separated by commas, as in `model.d_model, model.d_ff: [[64, 256], [128,
+    512]]`"""
     grid: dict[str, Annotated[list[Any], Field(min_length=1)]] = Field(default_factory=dict)
-    """keys that are tuned separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. All
-    are tried on one extra seed; the lowest validation loss wins. Not for keys that change what the loss measures: text,
-    tokenizer, validation, length and masking"""
+    """a grid search, done separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. Every combination
+    is trained on one extra seed, and the lowest validation loss wins. Not for keys that change what the loss measures:
+    corpus, tokenizer, validation, sequence length and masking"""
     extend_grid: bool = False
-    """while an activation's best `optimizer.lr` is the lowest or highest of its grid, one more is tried beyond it"""
+    """while an activation's best `optimizer.lr` is at an end of its grid, adds one more learning rate beyond that
+    end"""
     interpolate_grid: bool = False
-    """trains [between the rates of the grid](statistics.md#tuned-rates), at the vertex of the parabola through the best
-    `optimizer.lr` and its two neighbours"""
+    """trains [between the grid's learning rates](statistics.md#tuned-rates), at the vertex of the parabola through the
+    best `optimizer.lr` and its two neighbours"""
     extrapolate_grid: bool = False
-    """the largest model is not tuned. Each activation's `optimizer.lr` is [extrapolated](studies.md#model-sizes) from
-    its best values in the smaller models"""
+    """skips tuning for the largest model. Each activation's `optimizer.lr` is [extrapolated](studies.md#model-sizes)
+    from its best values in the smaller models"""
     follow_ups: Several[FollowUp] = ()
-    """[what is done with each run](#follow-ups)"""
+    """[downstream jobs](#follow-ups) for each pre-trained model: fine-tuning, evaluation and analysis"""
 
     @property
     def values_by_key(self) -> list[tuple[str, list[Any]]]:
@@ -65,42 +67,46 @@ class Study(Section):
     """A study file."""
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,60}$")]
-    """the report's folder among the runs"""
+    """the name of the report's folder within the runs folder"""
     title: str
     """the report's heading"""
     about: str = ""
-    """its introduction"""
+    """the report's description of the study"""
     note: str = ""
-    """what a reader must know before the findings; shown above them"""
+    """what a reader must know before reading the findings; the report shows it above them"""
     claim: Claim | None = None
-    """the hypothesis, stated before the runs; needs six seeds per side"""
+    """the pre-registered hypothesis, stated before the runs; needs six seeds for each of the compared activations"""
     claims: Several[Claim] = ()
-    """several hypotheses, in place of `claim`; each is tested on its own and gets its verdict"""
+    """several hypotheses, in place of `claim`; each is tested separately and gets its own verdict"""
     baseline: str = "gelu"
-    """the activation that the others are compared with, or a label as the report shows it"""
+    """the activation that the others are compared with: its name, or its label in the report"""
     baselines: dict[str, str] = Field(default_factory=dict)
-    """another baseline for some models, by their recipe's name, as in `{gpt-nano: swiglu}`"""
+    """a different baseline for some models, by recipe name, as in `{gpt-nano: swiglu}`"""
     controls: dict[str, str] = Field(default_factory=dict)
-    """for some models, the same with less training, by their recipes' names, as in `{gpt-nano: gpt-quarter}`. A measure
-    that [cannot tell the two apart](statistics.md#controls) gives no verdict"""
+    """maps a model to its control, the same model with less training, by recipe name, as in `{gpt-nano: gpt-quarter}`.
+    A measure that [cannot distinguish the two](statistics.md#controls) gives no verdict"""
     first_looks: dict[str, str] = Field(default_factory=dict)
-    """for some models, the same with fewer steps and on the same seeds, by their recipes' names, as in
-    `{gpt-nano: gpt-short}`. The study then says [how much of an early lead is left](studies.md#a-first-look)"""
+    """short runs, for an early result: maps a model to the same model with fewer steps on the same seeds, by recipe
+    name, as in `{gpt-nano: gpt-short}`. The study then reports [what fraction of an early gain
+    remains](studies.md#a-first-look)"""
     comparisons: Several[PlannedComparison] = ()
-    """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
+    """comparisons besides those with the baseline, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN
-    """nats: the smallest difference of losses [that matters](statistics.md#better-worse-equivalent-or-inconclusive)"""
+    """the equivalence margin, in nats: the smallest difference in loss [that
+    matters](statistics.md#better-worse-equivalent-or-inconclusive)"""
     exchange_rate: bool = False
-    """also trains the baseline on two thirds of its budget, to say [what a difference is worth](#what-a-gain-is-worth)
-    in tokens"""
+    """expresses each difference in loss as [its equivalent in training tokens](#what-a-gain-is-worth). For that, the
+    baseline is also trained on two thirds of its budget"""
     beside_evidence: bool = False
-    """shows the differences of RAF, PolyNorm and PolyReLU beside [our own results](results.md) for the same models"""
+    """shows the study's differences for RAF, PolyNorm and PolyReLU beside [our published results](results.md) for the
+    same models"""
     approximation: ApproximationSection | None = None
-    """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
+    """function approximation: [fits small networks to smooth functions](runs.md#looking-into-models)"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
-    """the runs to make"""
+    """the sweeps to run, each over one base recipe"""
     record: str = "stated.json"
-    """the file beside the report that dates the claims; a second study of the same `name` needs a `stated-NAME.json`"""
+    """the file, in the report's folder, that records when the claims were stated; a second study with the same `name`
+    needs its own `stated-NAME.json`"""
 
     def baseline_of(self, model: str | None) -> str:
         """The baseline of the recipe with this name."""
@@ -108,17 +114,17 @@ class Study(Section):
 
     @property
     def all_baselines(self) -> Baseline:
-        """The baselines under both keys."""
+        """The baseline, combined with the per-model baselines in `baselines` if there are any."""
         return Baselines(self.baseline, self.baselines) if self.baselines else self.baseline
 
     @property
     def all_claims(self) -> tuple[Claim, ...]:
-        """The claims under either key."""
+        """All claims, whether given as `claim` or as `claims`."""
         return self.claims if self.claim is None else (self.claim, *self.claims)
 
     @property
     def chosen(self) -> tuple[str, ...]:
-        """The recipe keys and fine-tuning settings whose values a grid chooses, each once."""
+        """The recipe keys and fine-tuning settings that are tuned by a grid search, without duplicates."""
         keys: list[str] = []
         for experiment in self.experiments:
             keys.extend(experiment.grid)

@@ -1,4 +1,4 @@
-"""`--only` and `--seeds`: the part of a study that has some activations, models, tasks or seeds."""
+"""`--only` and `--seeds`: restricts a study to some of its activations, models, tasks or seeds."""
 
 from collections.abc import Collection
 from dataclasses import replace
@@ -15,17 +15,17 @@ from actbench.study.schema import Study
 
 
 def select(graph: Graph, names: Collection[str], seeds: int | None = None) -> Graph:
-    """The part that `--only` names: the runs of these activations, models and tasks, their baselines and tuning runs.
+    """Restricts the study to the activations, models and tasks in `names`, with their baselines and tuning runs.
 
-    If no activation is named, all are kept; likewise for models and tasks. Each model keeps its first so many `seeds`.
-    Raises BadInput for a name that the study lacks, and for names that have no run in common.
+    If no activation is named, all are kept; likewise for models and tasks. With `seeds=N`, each model keeps its first N
+    seeds. Raises BadInput for a name that the study lacks, and for names that have no run in common.
     """
     if not names and seeds is None:
         return graph
     nodes = [node for node in graph.nodes if node.run.id not in graph.tuning_ids and not node.shortens]
     activations, models, tasks = _names_by_kind(names, nodes)
     if seeds is not None:
-        nodes = _of_first_seeds(nodes, seeds)
+        nodes = _with_first_seeds(nodes, seeds)
     if models:
         models = _with_controls(graph.study, models)
         nodes = [node for node in nodes if node.model in models]
@@ -34,7 +34,7 @@ def select(graph: Graph, names: Collection[str], seeds: int | None = None) -> Gr
         nodes = [node for node in nodes if node.follow_ups]
     if activations:
         models = _with_controls(graph.study, {node.model for node in nodes if node.activation in activations})
-        kept = {model: activations | _partners(graph.study, model, activations) for model in models}
+        kept = {model: activations | _baselines_of(graph.study, model, activations) for model in models}
         nodes = [node for node in nodes if node.activation in kept.get(node.model, ())]
     if not nodes:
         raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))
@@ -44,14 +44,14 @@ def select(graph: Graph, names: Collection[str], seeds: int | None = None) -> Gr
     return replace(graph, study=study, nodes=(*tuning_nodes, *nodes)).extended()
 
 
-def _of_first_seeds(nodes: list[Node], count: int) -> list[Node]:
-    """The first are those that the study's file lists first."""
+def _with_first_seeds(nodes: list[Node], count: int) -> list[Node]:
+    """Keeps the nodes with each model's first `count` seeds, in the order of the study file."""
     first_seeds = {}
-    for model, of_model in grouped(nodes, lambda node: node.model).items():
-        first_seeds[model] = list(dict.fromkeys(node.plan.recipe.seed for node in of_model))[:count]
+    for model, model_nodes in grouped(nodes, lambda node: node.model).items():
+        first_seeds[model] = list(dict.fromkeys(node.plan.recipe.seed for node in model_nodes))[:count]
     kept = [node for node in nodes if node.plan.recipe.seed in first_seeds[node.model]]
     if len(kept) == len(nodes):
-        log.warning(f"--seeds {count} leaves nothing out: it counts the seeds of pre-training, and no model has more")
+        log.warning(f"--seeds {count} leaves nothing out: it counts pre-training seeds, and no model has more")
     return kept
 
 
@@ -66,20 +66,20 @@ def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str],
     follow_ups = {follow_up for node in nodes for follow_up in node.follow_ups}
     tasks = {task for follow_up in follow_ups for task in follow_up.task_names}
     texts = {text for follow_up in follow_ups if follow_up.suite == TEXTS for text in follow_up.task_names}
-    tasks -= texts & models  # a model may be named after its text
+    tasks -= texts & models  # a model may be named after an evaluation corpus
     known = activations | models | tasks
     in_recipes = {node.plans[0].recipe.model.activation_name for node in nodes}
     wanted = set()
     for name in names:
         wanted.add(name if name in known else short_name(activation_in_label(spelt_as_in_runs(name, in_recipes))))
     if wanted - known:
-        message = "not the name of an activation, a recipe or a follow-up's task in this study"
+        message = "not the name of an activation, a recipe or a downstream task in this study"
         raise BadInput(Problem(message, f"--only {name}", hint=nearest(name, known)) for name in sorted(wanted - known))
     return wanted & activations, wanted & models, wanted & tasks
 
 
-def _partners(study: Study, model: str, activations: set[str]) -> set[str]:
-    """The activations that the study compares these with in the model."""
+def _baselines_of(study: Study, model: str, activations: set[str]) -> set[str]:
+    """Returns the activations that the study compares `activations` against in this model."""
     labels = [study.baseline_of(model)]
     for pair in study.comparisons:
         if short_name(activation_in_label(pair.activation)) in activations:
@@ -88,7 +88,7 @@ def _partners(study: Study, model: str, activations: set[str]) -> set[str]:
 
 
 def _on_tasks(follow_ups: tuple[FollowUp, ...], tasks: set[str]) -> tuple[FollowUp, ...]:
-    """The follow-ups that have any of the tasks, without their other tasks."""
+    """Keeps the downstream jobs that include any of `tasks`, and removes their other tasks."""
     kept = []
     for follow_up in follow_ups:
         names = [name for name in follow_up.task_names if name in tasks]

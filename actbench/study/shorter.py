@@ -1,16 +1,16 @@
-"""The baseline's second, smaller budget, from which analysis/exchange.py tells what a difference is worth."""
+"""The baseline's second, smaller budget, from which analysis/exchange.py converts loss differences into tokens."""
 
 from actbench.config import Recipe
 from actbench.config.schema import BudgetSection
 
-# Far enough for a clear difference of losses, and near enough for the slope to be that of the full budget.
+# Small enough to give a clear difference in loss, and large enough for the slope to hold at the full budget.
 SHORTER = 2 / 3
 SUFFIX = "-shorter"
 MAX_NAME = 61  # characters of a recipe's name
 
 
 def why_not_shortened(recipe: Recipe) -> str:
-    """Why the recipe has no smaller budget with a whole schedule; empty if it has."""
+    """Returns the reason why the recipe's budget and schedule cannot be shortened, or "" if they can."""
     if recipe.total_steps is None or recipe.total_steps < 2:
         return "needs a budget in steps or tokens, of two steps or more"
     coefficients = (recipe.optimizer.activation, *recipe.optimizer.activation_overrides)
@@ -20,7 +20,7 @@ def why_not_shortened(recipe: Recipe) -> str:
 
 
 def shortened(recipe: Recipe) -> Recipe:
-    """The recipe with the smaller budget. Its warm-up and decay are fractions of that, so they shrink with it."""
+    """Returns the recipe with the smaller budget. Warm-up and decay are fractions of the budget, so they shrink too."""
     assert recipe.total_steps is not None
     name = recipe.name[: MAX_NAME - len(SUFFIX)] + SUFFIX
     return recipe.model_copy(update={"name": name, "budget": BudgetSection(steps=round(SHORTER * recipe.total_steps))})

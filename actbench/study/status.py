@@ -1,4 +1,4 @@
-"""A study's progress, read from the store: one line per pre-training run and per follow-up."""
+"""A study's progress, read from the runs on disk: one line per pre-training run and per downstream job."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -11,15 +11,17 @@ from actbench.study.graph import Graph
 from actbench.study.labels import run_labels
 from actbench.study.node import Node
 
-State = Literal["finished", "running", "failed", "interrupted", "to do", "waiting"]  # for a parent or tuning runs
+# A run is "waiting" until its parent run or its tuning runs have ended.
+State = Literal["finished", "running", "failed", "interrupted", "to do", "waiting"]
 
 
 @dataclass(frozen=True)
 class Progress:
-    """The progress of a pre-training run (in steps), of a follow-up (in runs), or of the fits of smooth functions.
+    """The progress of a pre-training run (in steps), of a downstream job (in runs), or of the smooth-function fits.
 
-    `label` distinguishes runs whose names differ only in the hash. `total` is None for a budget in
-    minutes. `loss` is the validation loss, or while it trains the last training loss. `failed` has reasons by run.
+    `label` distinguishes runs whose names differ only in the hash. `total` is None for a budget in minutes. `loss` is
+    the validation loss of a finished run, and the last training loss otherwise. `failed` maps the ids of failed runs to
+    their reasons.
     """
 
     title: str
@@ -34,7 +36,7 @@ class Progress:
 
 
 def status(graph: Graph) -> list[Progress]:
-    """Every pre-training run, each followed by its follow-ups; last the fits of smooth functions, if there are any."""
+    """Returns a line for each pre-training run and then for its downstream jobs. Any function fits come last."""
     return [line for group in status_by_node(graph) for line in group]
 
 
@@ -64,20 +66,20 @@ def _pretraining(run: Run, recipe: Recipe, label: str) -> Progress:
     if state == "finished":
         if run.imported:
             return Progress(run.id, state, 0, 0, label=label)
-        steps, loss, rate = run.summary["steps"], run.summary["validation_loss"], run.summary["tokens_per_second"]
-        return Progress(run.id, state, steps, steps, loss, rate, label=label)
+        steps, loss, speed = run.summary["steps"], run.summary["validation_loss"], run.summary["tokens_per_second"]
+        return Progress(run.id, state, steps, steps, loss, speed, label=label)
     failed = {run.id: run.failure} if state == "failed" else None
     logged = [row for row in run.metrics() if row["kind"] == "train"]
     if not logged:
         return Progress(run.id, state, 0, recipe.total_steps, failed=failed, label=label)
     last = logged[-1]
-    rate = last["tokens_per_second"]
+    speed = last["tokens_per_second"]
     seconds = None
     if state == "running" and recipe.budget.minutes is not None:
         seconds = max(0.0, 60 * recipe.budget.minutes - float(last["seconds"]))
-    elif state == "running" and recipe.total_steps is not None and rate:
-        seconds = float((recipe.total_steps - last["step"]) * recipe.tokens_per_step / rate)
-    return Progress(run.id, state, last["step"], recipe.total_steps, last["loss"], rate, seconds, failed, label)
+    elif state == "running" and recipe.total_steps is not None and speed:
+        seconds = float((recipe.total_steps - last["step"]) * recipe.tokens_per_step / speed)
+    return Progress(run.id, state, last["step"], recipe.total_steps, last["loss"], speed, seconds, failed, label)
 
 
 def _follow_up(graph: Graph, node: Node, follow_up: FollowUp, parent_finished: bool) -> Progress:

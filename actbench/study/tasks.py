@@ -1,4 +1,4 @@
-"""A task is what a launcher does in one process: one pre-training run, or one follow-up of a run."""
+"""A task is the work that a launcher does in one process: one pre-training run, or one downstream job of a run."""
 
 import logging
 import time
@@ -25,9 +25,9 @@ POLL_S = 1.0  # polling interval while another process holds a run
 
 @dataclass(frozen=True)
 class Task:
-    """Finishes the runs `run_ids`, by pre-training `recipe` or by a `follow_up` of the finished run `parent`.
+    """The work that finishes the runs `run_ids`. It can be pickled.
 
-    It can be pickled.
+    A task either pre-trains `recipe`, or runs the downstream job `follow_up` on the finished run `parent`.
     """
 
     title: str
@@ -35,29 +35,29 @@ class Task:
     recipe: Recipe | None = None
     parent: str = ""
     follow_up: FollowUp | None = None
-    partner: str = ""  # a begun run that these will be compared with, so they train in its precision
-    shares_code: bool = False  # with other runs of its study, so it is compiled however short it is
+    partner: str = ""  # the id of an existing run that these runs are compared with, and whose precision they use
+    shares_code: bool = False  # other runs reuse its compiled code, so even a short run is compiled
 
 
 @dataclass(frozen=True)
 class TaskResult:
-    """How a task's job ended. The results of its runs are in the store."""
+    """How a task's job ended. The results themselves are in the runs' folders."""
 
     failure: str | None = None  # why it failed
-    where: str = ""  # to read more, as in "see logs/pretrain.log"
-    again: bool = False  # it did not fail, but its task must be submitted again
-    warnings: tuple[str, ...] = ()  # for a user who does not see its log
+    where: str = ""  # where to read more, as in "see logs/pretrain.log"
+    again: bool = False  # the job did not fail, but the task must be submitted again
+    warnings: tuple[str, ...] = ()  # passed on to the user, who does not see the job's log
 
     @property
     def reason(self) -> str:
-        """Why it failed and where to read more; empty if it did not."""
+        """Why the job failed and where to read more; empty if it did not fail."""
         if self.failure is None:
             return ""
         return f"{self.failure} ({self.where})" if self.where else self.failure
 
 
 def plan_run(recipe: Recipe, runs: Path, shares_code: bool = False) -> Plan | ImportPlan:
-    """Plans to train a recipe, or to import its checkpoint. Reports only warnings and slow steps."""
+    """Plans to train a recipe, or to import its checkpoint. Logs only warnings and notices of slow steps."""
     if recipe.corpus.source == "checkpoint":
         return plan_import(recipe, runs)
     with only_from(NOTICE):
@@ -85,7 +85,7 @@ def perform(task: Task, runs: Path) -> TaskResult:
             raise
         except ActbenchError as error:
             failure = str(error)[:MAX_REASON]
-        except OSError as error:  # as of a full disk
+        except OSError as error:  # such as a full disk
             failure = str(Problem(error.strerror or str(error), str(error.filename or "")))
         except Exception as error:
             traceback.print_exc()
@@ -104,14 +104,15 @@ def perform(task: Task, runs: Path) -> TaskResult:
 def _pretrain(
     recipe: Recipe, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None, shares_code: bool
 ) -> None:
-    if recipe.corpus.source == "builtin":  # with a folder of its own, no run on another built-in text stands for it
+    if recipe.corpus.source == "builtin":
+        # Once the run's folder exists, planning no longer reuses a run on another version of the built-in corpus.
         (runs / run_ids[0]).mkdir(parents=True, exist_ok=True)
-    with muted():  # the study has reported its plans
+    with muted():  # the study has already logged the messages from planning
         planned = plan_run(recipe, runs, shares_code)
     if planned.folder.name not in run_ids:
         raise ActbenchError(
-            f"on this machine the recipe gives run {planned.folder.name}, not {run_ids[0]}: it has a different text, "
-            "tokenizer or activation code than the study had at its start (after an edit, run the command again)"
+            f"on this machine the recipe gives run {planned.folder.name}, not {run_ids[0]}: its corpus, tokenizer "
+            "or activation code has changed since the study started (after an edit, run the command again)"
         )
     if isinstance(planned, ImportPlan):
         import_model(planned)
@@ -125,14 +126,14 @@ def _pretrain(
 def _follow_up(
     follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None
 ) -> None:
-    """Executes the follow-up's runs. A failure is recorded in the run's folder and does not stop the others."""
+    """Executes a downstream job's runs. A failure is recorded in that run's folder and does not stop the others."""
     from actbench.training.finetuning.finetune import finetune
 
     plans = [planned for planned in plan_follow_up(parent, follow_up, runs) if planned.run.id in run_ids]
     if len(plans) < len(run_ids):
         raise ActbenchError(
-            "on this machine the follow-up gives other runs: it has different text or task data than the one that runs "
-            "the study"
+            "on this machine the downstream job gives other runs: its corpus or task data differs from that on the "
+            "machine that runs the study"
         )
     for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)], partner):
         pass

@@ -155,7 +155,7 @@ def test_an_archive_names_no_folder_of_the_user_and_its_run_is_whole(home, tiny_
     assert list(arrived.recipe.corpus.files) == [f"texts/{text.name}"]
     command("eval", "perplexity", arrived.folder, "--runs", THERE)
     longer = ["--set", f"corpus.files=[texts/{text.name}]", "--set", "budget.steps=3", "--resume", "--runs", THERE]
-    assert "going on from step 2" in command("pretrain", "-r", recipe, *longer).stderr
+    assert "resuming from step 2" in command("pretrain", "-r", recipe, *longer).stderr
     assert list(import_archive(TAR, run.folder.parent)["already_here"]) == [run.id]
 
 

@@ -67,7 +67,7 @@ def test_there_is_no_verdict_while_a_task_has_no_result(has_failed, tuned, tmp_p
     for runs in tuned.values():
         runs["rte"] = fake_runs.failed_copy(runs["rte"]) if has_failed else Run(tmp_path / "absent")
     report = report_on(tuned, TASKS, tmp_path)
-    assert "**Cannot be judged.**" in report and "its mean with 300 examples has no result on rte." in report
+    assert "**Cannot be judged.**" in report and "the mean over tasks with 300 examples has no result on rte." in report
 
 
 def test_a_record_without_tasks_is_no_change(tuned, tmp_path):

@@ -82,7 +82,7 @@ def test_each_model_has_its_own_baseline(job):
 def test_each_verdict_comes_with_its_last_run(job):
     look, first, second = (event for event in job.events if not isinstance(event, int))
     assert [job.events[job.events.index(table) - 1] for table in (look, first, second)] == [12, 24, 36]
-    assert look.title.startswith("A first look at bert-findings") and "first look" not in first.title
+    assert look.title.startswith("Early result for bert-findings") and "Early result" not in first.title
     final = [row.cells[1:] for row in job.outcome.verdicts.followed_by.rows]
     assert [row.cells[1:] for row in first.followed_by.rows] == final[:2]
     assert [row.cells[1:] for row in second.rows] == final[2:3] and "provisional" not in second.to_text()
@@ -102,10 +102,13 @@ def test_the_long_runs_still_take_any_budget(keys):
 def test_the_ending_says_how_much_of_the_early_lead_is_left_and_doubts_only_the_others(job):
     tables = [event for event in job.events if not isinstance(event, int)]
     screen = " ".join("".join(table.to_text() for table in (*tables, job.outcome.verdicts)).split())
-    measured = "raf leads gelu by 0.040 nats after 10 steps. After 40 steps, 5 % [−32, 25] of that lead is left."
+    measured = (
+        "raf has a gain of 0.040 nats over gelu after 10 steps. "
+        "After 40 steps, 5% of that gain remains (95% CI −32% to 25%)."
+    )
     assert screen.count(measured) == 1 and f"In bert-findings, {measured}" in screen.partition("Your runs beside")[2]
-    assert screen.count("head start") == 1 and "Claims 3 and 4: A lead may be a head start" in screen
-    assert "of that lead is left" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
+    assert screen.count("early gain may fade") == 1 and "Claims 3 and 4: An early gain may fade" in screen
+    assert "of that gain remains" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
 
 
 def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_ours(job, capsys, monkeypatch):
@@ -144,13 +147,13 @@ SHAPES = {"text": "They differ.", "activation": "raf", "about": "shapes"}
         ({"baselines": {"gtp": "swiglu"}}, "baselines.gtp.*'gpt'"),
         ({"baselines": {"gpt": "swigul"}}, "baselines.gpt.*did you mean 'swiglu'"),
         ({"first_looks": {"gpt": "gtp"}}, "first_looks.gpt.*did you mean 'gpt'"),
-        ({"first_looks": {"gpt": "gpt"}}, "first_looks.gpt.*its own first look"),
+        ({"first_looks": {"gpt": "gpt"}}, "first_looks.gpt.*its own shorter version"),
         ({"exchange_rate": True}, "exchange_rate.*one baseline"),
         ({"record": "tables.json"}, "record.*stated-NAME.json"),
         ({"claim": {"text": "It wins.", "activation": "swiglu"}}, "claim.activation.*baseline itself"),
         ({"claim": SHAPES | {"about": "shape"}}, "claim.about.*'shapes'"),
         ({"claim": SHAPES | {"margin": 0.1}}, "claim.margin.*leave it out"),
-        ({"claim": SHAPES | {"activation": "swiglu"}}, "claim.activation.*learns no shape"),
+        ({"claim": SHAPES | {"activation": "swiglu"}}, "claim.activation.*has no learnable shape"),
     ],
 )
 def test_a_mistake_in_its_keys_gets_one_error(study_file, tiny_recipe, keys, words):
@@ -163,7 +166,7 @@ def test_a_mistake_in_its_keys_gets_one_error(study_file, tiny_recipe, keys, wor
 @pytest.mark.parametrize(
     ("keys", "words"),
     [
-        ({"claim": {"text": "It wins.", "activation": "raf"}}, "claim.*first look too.*claim.model"),
+        ({"claim": {"text": "It wins.", "activation": "raf"}}, "claim.*including the short runs.*claim.model"),
         ({"baselines": {"short": "raf"}}, "first_looks.gpt.*add short: gelu to baselines"),
     ],
 )

@@ -54,7 +54,7 @@ def test_a_papers_study_fits_a_node(study, n_runs, short_text, tmp_path, monkeyp
     plans = {(node.model, str(node.plan.recipe.model)): node.plan for node in graph.nodes}  # without seeds and rates
     for planned in plans.values():
         recipe, hardware = planned.recipe, planned.hardware
-        pieces = footprint.pieces_that_fit(recipe, hardware)
+        pieces = footprint.oom_splits_that_fit(recipe, hardware)
         assert hardware.device == "cuda" and hardware.processes <= 8
         assert footprint.memory_bytes(recipe, hardware.precision, pieces) < CARD_BYTES, planned.folder.name
 

@@ -79,7 +79,7 @@ def test_the_report_calls_probes_a_stand_in(study, monkeypatch):
     texts = [" ".join(texts[start::50]) for start in range(50)]
     monkeypatch.setattr("actbench.data.tasks.probes.built_in_probes", lambda fraction: build_probes(texts))
     page = carry_out(study(experiment(activations=["gelu"], follow_ups=[probes]))).report.read_text()
-    assert "probe_swap (stand-in)" in page and "The data of probe_swap is a stand-in" in page
+    assert "probe_swap (stand-in)" in page and "The data of probe_swap is a synthetic stand-in" in page
 
 
 def test_a_failing_run_stops_no_other_and_is_retried_only_on_request(study, launcher, no_report):
@@ -200,7 +200,7 @@ def test_a_run_that_another_process_holds_is_waited_for(study, monkeypatch):
 
 def test_a_machine_whose_recipe_leads_to_another_run_refuses_the_task(study, tmp_path):
     task = tasks.Task("pretrain other", ("other",), recipe=planned(study(ONE_RUN)).nodes[0].plan.recipe)
-    assert "it has a different text" in tasks.perform(task, tmp_path / "elsewhere").failure
+    assert "its corpus, tokenizer or activation code has changed" in tasks.perform(task, tmp_path / "elsewhere").failure
 
 
 def test_a_result_that_is_not_finite_is_printed_as_such(tmp_path):
@@ -282,7 +282,7 @@ def test_the_time_left_goes_by_the_runs_lengths_and_times_follow_ups_apart(study
     """A step takes ten seconds, and a follow-up twelve. The first run is too short to tell."""
     path = study({"recipe": "gpt.yaml", "axes": {"budget.steps": [1, 8, 2]}, "follow_ups": [PERPLEXITY]})
     endings = times_left(path, tmp_path / "runs", 1, [0, 90, 110, 122, 134])
-    assert endings == ["", "about 20 s left, then 3 follow-ups", "", "about 24 s left", "about 12 s left", ""]
+    assert endings == ["", "about 20 s left, then 3 downstream jobs", "", "about 24 s left", "about 12 s left", ""]
 
 
 @pytest.mark.slow
@@ -299,7 +299,7 @@ def test_a_study_goes_on_in_the_precision_that_it_began_in(
     monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: second == "bf16")
     carry_out(path, messages=(messages := []))
     assert [run.info["hardware"]["precision"] for run in list_runs(launcher.runs)] == [first] * 4
-    assert f"warning: going on in {first} as before, although {second} would be faster here" in messages
+    assert f"warning: continuing in {first} as before, although {second} would be faster here" in messages
 
 
 @pytest.mark.slow
@@ -324,7 +324,7 @@ def test_a_warning_that_runs_give_in_their_logs_is_passed_on_once(study, launche
         with sent_to(lambda line: None):
             return Here.outcome(launcher, job)
 
-    monkeypatch.setattr("actbench.training.pretrain.pieces_that_fit", fit_and_warn)
+    monkeypatch.setattr("actbench.training.pretrain.oom_splits_that_fit", fit_and_warn)
     launcher.outcome = in_its_log
     carry_out(study(experiment()), launcher, messages=(messages := []))
     assert messages.count("warning: this is slow") == 1
@@ -342,7 +342,7 @@ def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actben
     while_running = lines[lines.index("finished runs: 0; tasks to do: 4") + 2 : -2]
     warnings = [line for line in while_running if line.startswith("warning: ")]
     assert [line[:5] for line in while_running if line not in warnings] == ["[1/4]", "[2/4]", "[3/4]", "[4/4]"]
-    assert sum("examples are cut" in line for line in warnings) == 1
+    assert sum("examples are truncated" in line for line in warnings) == 1
     assert "epoch  1 of 1" in "".join(file.read_text() for file in (tmp_path / "runs/small/logs").iterdir())
 
 

@@ -48,7 +48,7 @@ def test_a_grid_that_cannot_choose_is_refused(problems):
 def test_runs_that_the_grid_of_another_experiment_would_pool_are_refused(problems, study_file):
     searched = experiment(grid={"optimizer.lr": [1e-3, 1e-2]})
     text = problems(searched, experiment(seeds=[1]))
-    assert "experiments.1: has runs that differ from others in optimizer.lr" in text
+    assert "experiments.1: has runs that differ from others only in optimizer.lr" in text
     load_study(study_file(experiments=[searched, experiment(activations=["relu"]), experiment("gpt.yaml")]))
 
 
@@ -58,7 +58,7 @@ def test_a_meaningless_follow_up_is_refused(problems):
         ({**PROBES, "tasks": ["probe_swop"]}, "did you mean 'probe_swap'?"),
         ({**PROBES, "data": "GLUE"}, "data is for glue"),
         ({**PROBES, "grid": {"lr": []}}, "grid.lr: no values to try"),
-        ({**PROBES, "grid": {"lr": [1e-4]}, "settings": {"protocol": "official"}}, "the set that is reported on"),
+        ({**PROBES, "grid": {"lr": [1e-4]}, "settings": {"protocol": "official"}}, "tuned on the set that is reported"),
         ({**PROBES, "settings": {"tune": "activation"}}, "no run has an activation with coefficients (use 'head'"),
         ({**GLUE, "data": "nowhere"}, "no such folder: nowhere"),
         ({**GLUE, "data": "bert.yaml"}, "is a file, not a folder: bert.yaml"),
@@ -153,9 +153,9 @@ def test_bad_options_are_quoted_as_they_were_typed(study_file):
     for options, expected in {
         "--set budget.step=3": "--set budget.step=3: budget.step: unknown key",
         "--set glue.sise=3": "--set glue.sise=3: experiments.0.follow_ups.0.settings.sise: unknown key",
-        "--set glue=3": "--set glue=3: 'glue' is a follow-up",
+        "--set glue=3": "--set glue=3: 'glue' is a downstream job",
         "--set activation_lr=1e-6": "(did you mean 'glue.activation_lr'?)",
-        "--data glu=.": "--data glu: no follow-up is called 'glu' (did you mean 'glue'?)",
+        "--data glu=.": "--data glu: no downstream job is called 'glu' (did you mean 'glue'?)",
         "--data glue=nowhere": "--data glue=nowhere: experiments.0.follow_ups.0.data: no such folder",
         "--data glue": "expected NAME=DIR",
         "--launcher-set =job=": "expected key=value",
@@ -219,8 +219,8 @@ def test_set_reaches_every_kind_of_follow_up(study_file):
     tasks, text, analysis = load_study(path, Changes(keys)).jobs[0].follow_ups
     assert (tasks.limit, text.corpus, analysis.sequences) == (7, "a.txt", 3)
     for key, expected in {
-        "zero_shot.limit=7": "no follow-up is called 'zero_shot' (did you mean 'zero-shot'?)",
-        "glue.lr=1": "no follow-up is called 'glue'",
+        "zero_shot.limit=7": "no downstream job is called 'zero_shot' (did you mean 'zero-shot'?)",
+        "glue.lr=1": "no downstream job is called 'glue'",
         "zero-shot.limt=7": "experiments.0.follow_ups.0.limt: unknown key",
         "activation=relu": "activation: unknown key",
     }.items():
@@ -237,8 +237,9 @@ def test_a_plan_says_when_no_model_has_the_seeds_for_a_verdict(study_file):
         return command("study", "plan", study_file(experiments=list(experiments))).stderr
 
     five = experiment(seeds=range(5), grid={"optimizer.lr": [1e-3, 1e-2]})  # the grid's seed makes no pair
-    assert "too few seeds for any verdict: that takes 6 paired pre-training seeds, and the study has 5" in warnings(
-        five
+    assert (
+        "too few seeds for any verdict: a verdict needs 6 paired pre-training seeds, and the study has 5"
+        in warnings(five)
     )
     assert "the study has 2" in warnings(TWO, experiment("gpt.yaml", ["gelu"], range(6)))
     assert "too few" not in warnings(SIX, TWO)

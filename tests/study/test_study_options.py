@@ -99,7 +99,7 @@ def test_a_plan_says_which_setting_has_a_finished_run_trained_again(study_file):
     carry_out(path)
     assert "trained again" not in command("study", "plan", path, "--add", "raf").stdout
     text = command("study", "plan", path, "--add", "raf", "--set", "optimizer.activation.lr=0.02").stdout
-    assert "gelu is trained again, in 1 run: the finished ones have another optimizer.activation.lr." in text
+    assert "gelu is trained again, in 1 run: the finished runs differ in optimizer.activation.lr." in text
     assert "gelu has no coefficients" in text and "raf is trained again" not in text
     assert "no coefficients" not in command("study", "plan", path, "--set", "optimizer.lr=0.02").stdout
 

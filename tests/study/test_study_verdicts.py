@@ -69,12 +69,12 @@ def test_a_card_says_that_not_supported_means_inconclusive(tmp_path):
     family = compare_runs(fake_runs.over_seeds(tmp_path, losses), "gelu")
     card = claim_text(Claim(text="RAF wins.", activation="raf"), family)
     assert card.verdict == "not supported" and card.word == "inconclusive"
-    assert "nats. Measured at 434,856 parameters after 200 steps (1.9 tokens a parameter)." in card.brief
+    assert "nats. Measured at 434,856 parameters after 200 steps (1.9 tokens per parameter)." in card.brief
     tuned = [fake_runs.finetune(tmp_path, run, "cola") for cohort in family.cohorts for run in cohort.runs]
     on_task = claim_text(Claim(text="RAF wins.", activation="raf", task="cola"), compare_runs(tuned, "gelu"))
-    assert "Measured at 434,856 parameters after 200 steps (1.9 tokens a parameter)." in on_task.brief
+    assert "Measured at 434,856 parameters after 200 steps (1.9 tokens per parameter)." in on_task.brief
     very_short = compare_runs(fake_runs.over_seeds(tmp_path / "short", losses, steps=4), "gelu")
-    assert "(0.038 tokens a parameter)." in claim_text(Claim(text="RAF wins.", activation="raf"), very_short).brief
+    assert "(0.038 tokens per parameter)." in claim_text(Claim(text="RAF wins.", activation="raf"), very_short).brief
 
 
 def test_a_claims_rival_must_be_in_a_comparison(study_file, tiny_recipe):

@@ -1,6 +1,6 @@
-"""Launchers run a study's tasks: on this machine, on Slurm or on Ray. Each is one file here, with `open_launcher`.
+"""Launchers run a study's tasks on this machine, on Slurm or on Ray. Each is a module with an `open_launcher`.
 
-A launcher submits tasks, knows which have ended, and stops them. `run_tasks` waits for them, whatever the launcher.
+A launcher submits tasks, reports which have ended, and stops them. `run_tasks` waits for the tasks of any launcher.
 """
 
 import importlib
@@ -24,13 +24,13 @@ class Launcher(Protocol):
     """Runs tasks in parallel, one job each. The status of a task's runs is read from the store."""
 
     def submit(self, tasks: Sequence[Task]) -> Sequence[Any]:
-        """Starts the tasks, or queues them, and returns a job for each at once."""
+        """Starts or queues the tasks, and returns a job handle for each without waiting."""
 
     def outcome(self, job: Any) -> TaskResult | None:
-        """None until the job ends."""
+        """Returns the job's result, or None until the job has ended."""
 
     def stop(self, signal_number: int) -> None:
-        """Stops all jobs and returns when each has saved its state and ended; those queued never start."""
+        """Stops all jobs, and returns when each has saved its state and ended. Queued jobs never start."""
 
 
 def run_tasks(
@@ -70,7 +70,9 @@ def open_launcher(name: str, runs: Path, folder: Path, options: Mapping[str, str
         message, hint = f"{error.name} is not installed", f"pip install {error.name}"
         raise BadInput(Problem(message, f"--launcher {name}", hint=hint)) from None
     if "jobs" in options and name != "local":
-        raise BadInput(Problem("only the local launcher takes it", "--jobs", hint="on a cluster, use --launcher-set"))
+        raise BadInput(
+            Problem("only the local launcher has this option", "--jobs", hint="on a cluster, use --launcher-set")
+        )
     source = apply_overrides(Source({}), [f"{key}={text}" for key, text in options.items()], "--launcher-set")
     launcher: Launcher = module.open_launcher(runs, folder, source)
     return launcher

@@ -1,6 +1,6 @@
-"""How many GPUs a cluster's jobs ask for, and what happens if their runs use another number.
+"""Counts the GPUs that a cluster job requests, and checks that number against what its runs use.
 
-A cluster gives a job only the GPUs that it asks for. Without one, `hardware.device: auto` silently takes the CPU.
+A cluster gives a job only the GPUs that it requests. Without a GPU, `hardware.device: auto` silently uses the CPU.
 """
 
 import os
@@ -31,7 +31,7 @@ class GpuRequest:
     def check(self, tasks: Sequence[Task], runs: Path) -> None:
         """Raises BadInput if a job's GPUs are too few for its run. Warns, once, of jobs with none or with idle GPUs."""
         tasks = [task for task in tasks if _device(task, runs) != "cpu"]
-        # Follow-ups use one GPU, but share their options with the pre-trainings. So only those decide the number.
+        # Downstream jobs use one GPU, but share the launcher's options with pre-training, which decides the number.
         devices = {task.recipe.name: task.recipe.hardware.devices for task in tasks if task.recipe}
         if tasks and not self.count:
             hint = f"--launcher-set {self.option}={max(devices.values(), default=1)}"
@@ -53,7 +53,7 @@ class GpuRequest:
 
 
 def _device(task: Task, runs: Path) -> str:
-    """The `hardware.device` of the task's recipe, or of the run that it follows."""
+    """The `hardware.device` of the task's recipe or, for a downstream job, of its parent run."""
     if task.recipe:
         return task.recipe.hardware.device
     if task.parent:
@@ -62,7 +62,7 @@ def _device(task: Task, runs: Path) -> str:
 
 
 def gpus_in_sbatch(options: Mapping[str, object]) -> int:
-    """How many GPUs a job of one task asks for, by these options or by sbatch's variables, which override them."""
+    """Counts the GPUs that a single-task job requests, from `options` or the overriding SBATCH_* variables."""
     given = {name.replace("-", "_"): str(value) for name, value in options.items()}
     counts = []
     for name in (*GPU_OPTIONS, *RESOURCE_OPTIONS):
@@ -74,7 +74,7 @@ def gpus_in_sbatch(options: Mapping[str, object]) -> int:
 
 
 def _gpus_in_resource(resource: str) -> int:
-    """Reads Slurm's name[:type][:count]."""
+    """Returns the number of GPUs in a Slurm resource, written as name[:type][:count]."""
     fields = re.split("[:=]", re.sub("^gres[/:]", "", resource))
     if fields[0] in SHARED_GPU:
         return 1

@@ -23,7 +23,7 @@ from actbench.training.runtime import footprint, machine
 from actbench.training.runtime.hardware import choose
 from actbench.training.runtime.machine import visible_gpus
 
-JOBS_PER_GPU = 4  # of models so small that their kernels leave it idle most of the time
+JOBS_PER_GPU = 4  # for models so small that one job leaves the GPU idle most of the time
 SMALL_FOR_GPU = 5_000_000  # parameters
 
 
@@ -46,22 +46,24 @@ class Job:
 
     task: Task
     log: Path | None
-    recipe: Recipe | None  # the task's own or, for a follow-up, its parent's
+    recipe: Recipe | None  # the task's recipe or, for a downstream job, that of its parent run
     code: str | None = None  # the key of the compiled code that it shares with other jobs
     is_retry: bool = False  # it has failed once, and now gets a new process
     worker: Worker | None = None
 
     @property
     def model(self) -> str | None:
-        """The name of its recipe."""
+        """The name of the job's recipe."""
         return self.recipe.name if self.recipe else None
 
 
 class LocalLauncher:
-    """Runs `jobs` tasks at a time in worker processes. A task writes its messages to a file in `folder`/logs, unless it
-    is the only job and not `quiet`. Its warnings then go to `on_warning` too, at once.
+    """Runs `jobs` tasks at a time in worker processes.
 
-    Tasks start in their order, except that runs which share compiled code follow each other in one worker.
+    Each task writes its messages to a file in `folder`/logs, and its warnings also go to `on_warning` immediately. With
+    a single job and without `quiet`, messages go to the terminal instead.
+
+    Tasks start in the given order, except that runs which share compiled code follow each other in one worker.
     """
 
     def __init__(self, runs: Path, folder: Path | None, jobs: int = 1, quiet: bool = False):
@@ -73,7 +75,7 @@ class LocalLauncher:
         self.announced: set[str] = set()  # the keys of the code that has been compiled
 
     def prepare(self, recipes: Sequence[Recipe]) -> None:
-        """Starts the first worker for these runs on a second core, while the first core plans them. Returns at once."""
+        """Starts the first worker in the background, so that it is ready when planning ends. Does not block."""
         if self.jobs > 1 and recipes:
             worker = Worker(self._settings(recipes[0]), builds_headers=compiles_tiny_models(recipes))
             worker.start()
@@ -92,7 +94,7 @@ class LocalLauncher:
         return jobs
 
     def outcome(self, job: Job) -> TaskResult | None:
-        """Also starts a queued job as soon as a slot is free."""
+        """Returns the job's result, or None until it has ended. Also starts a queued job if there is capacity."""
         if self.queued and len(self.running) < self.jobs:
             self._start(self._next_job())
         worker = job.worker
@@ -122,21 +124,25 @@ class LocalLauncher:
         self.queued.clear()
 
     def _next_job(self) -> Job:
-        """The first queued job whose code no worker has. Only if there is none is the same code loaded twice."""
+        """Returns the first queued job whose compiled code no running worker holds, or else the first queued job.
+
+        This avoids loading the same code in two workers while there is other work.
+        """
         in_workers = {job.code for job in self.running if job.code}
         return next((job for job in self.queued if job.code not in in_workers), self.queued[0])
 
     def _successor(self, job: Job) -> Job | None:
-        """The next run with the job's code, unless that is another model's while runs of this one lack a worker.
+        """Returns the next queued job that can reuse the compiled code of `job`, if there is one.
 
-        A model's short runs would otherwise wait for its long runs.
+        Returns None if that job trains another model while runs of this model still wait for a worker. Otherwise a
+        model's short runs would wait for its long runs.
         """
-        alike = next((other for other in self.queued if job.code and other.code == job.code), None)
-        if alike is None:
+        same_code = next((other for other in self.queued if job.code and other.code == job.code), None)
+        if same_code is None:
             return None
         in_workers = {other.code for other in (job, *self.running) if other.code}
         waiting = {other.model for other in self.queued if other.task.recipe and other.code not in in_workers}
-        return alike if alike.model == job.model or job.model not in waiting else None
+        return same_code if same_code.model == job.model or job.model not in waiting else None
 
     def _start(self, job: Job) -> None:
         settings = self._settings(job.recipe, is_follow_up=bool(job.task.parent))
@@ -172,7 +178,10 @@ class LocalLauncher:
         return [Run(self.runs / run_id) for run_id in job.task.run_ids]
 
     def _leaves_worker_reusable(self, job: Job) -> bool:
-        """After an error, also one of the compiler that a run has survived, the worker's state is not known."""
+        """Whether the job's worker can take another task.
+
+        It cannot after an error, even a compiler error that the run has survived, because its state is then unknown.
+        """
         if job.recipe and not leaves_no_state(job.task, job.recipe):
             return False
         return all(run.manifest and not run.info.get("hardware", {}).get("compile_failed") for run in self._runs(job))
@@ -194,7 +203,7 @@ def log_name(task: Task) -> str:
 
 
 def default_jobs(recipes: Sequence[Recipe]) -> int:
-    """How many runs of these recipes to train at once: one on each core or GPU, as far as memory allows.
+    """Returns how many runs of these recipes to train at once: one per core or GPU, as far as memory allows.
 
     Raises BadInput if a recipe asks for a device that is missing.
     """
@@ -202,7 +211,7 @@ def default_jobs(recipes: Sequence[Recipe]) -> int:
 
 
 def _runs_that_fit(recipe: Recipe) -> int:
-    """A run has a process for each of its devices. Small models share a GPU."""
+    """Returns how many runs of the recipe fit at once. A run has one process per device; small models share a GPU."""
     device = choose(recipe.hardware, recipe.model.d_model).device
     if device == "mps":
         return 1

@@ -1,7 +1,7 @@
-"""The local launcher's worker processes, and which of them may get which task.
+"""The local launcher's worker processes, and the rules for reusing them.
 
-A new process spends seconds on importing torch and Lightning, and more on its first compilation. So a worker does many
-tasks, wherever an earlier task cannot change a later one's result.
+A new process takes seconds to import torch and Lightning, and longer for its first compilation. So a worker is reused
+for many tasks, as long as an earlier task cannot change a later task's result.
 """
 
 import signal
@@ -18,7 +18,7 @@ THREAD_VARIABLES = ("OMP_NUM_THREADS", "TORCHINDUCTOR_COMPILE_THREADS")  # libra
 
 @dataclass(frozen=True)
 class Settings:
-    """What a process cannot change once it has computed something."""
+    """The settings that a worker process cannot change after its first computation."""
 
     threads: int
     gpus: tuple[str, ...] = ()
@@ -32,7 +32,7 @@ class WorkItem:
     task: Task
     runs: Path
     log: Path | None
-    keeps_code: bool  # it uses the compiled code of the worker's last task
+    keeps_code: bool  # the task reuses the compiled code of the worker's previous task
 
 
 class Worker:
@@ -40,9 +40,9 @@ class Worker:
 
     def __init__(self, settings: Settings, builds_headers: bool = False):
         self.settings = settings
-        self.n_tasks = 0  # that it has been given
+        self.n_tasks = 0  # the number of tasks sent so far
         self.code: str | None = None  # the key of the compiled code that it holds
-        self.memory_group: str | None = None  # of its last task
+        self.memory_group: str | None = None  # the `memory_group` of the last task
         variables = dict.fromkeys(THREAD_VARIABLES, str(settings.threads))
         if settings.gpus:
             variables["CUDA_VISIBLE_DEVICES"] = ",".join(settings.gpus)
@@ -51,21 +51,21 @@ class Worker:
         self.process = SPAWN.Process(target=run_module, args=arguments)
 
     def start(self) -> None:
-        """Returns at once, while the process imports its libraries."""
+        """Starts the process, without waiting for it to import its libraries."""
         with starting_children():
             self.process.start()
             self._other_end.close()
 
     def send(self, item: WorkItem) -> None:
-        """Gives it a task."""
+        """Sends a task to the process."""
         self.n_tasks += 1
-        with suppress(ConnectionError):  # it has died, which `result` reports
+        with suppress(ConnectionError):  # the process has died, which `result` reports
             self._connection.send(item)
 
     def result(self, on_warning: Callable[[str], None]) -> TaskResult | None:
-        """The result of its task, or None until that has ended. Passes the task's warnings on."""
-        is_alive = self.process.is_alive()  # asked first, so that its last message cannot be missed
-        with suppress(EOFError, OSError):  # it has died
+        """Returns the result of the current task, or None until it has ended. Forwards warnings to `on_warning`."""
+        is_alive = self.process.is_alive()  # checked first, so that the last message cannot be missed
+        with suppress(EOFError, OSError):  # the process has died
             while self._connection.poll():
                 message = self._connection.recv()
                 if isinstance(message, TaskResult):
@@ -82,7 +82,7 @@ def _why_ended(exit_code: int) -> str:
 
 
 def end_workers(*workers: Worker) -> None:
-    """Returns when all have ended. One that is training saves its state first."""
+    """Terminates the workers and waits for them. A worker that is training saves its state first."""
     started = [worker for worker in workers if worker.process.pid is not None]
     for worker in started:
         worker._connection.close()
@@ -92,7 +92,7 @@ def end_workers(*workers: Worker) -> None:
 
 
 class IdleWorkers:
-    """The workers that wait for a task. They are kept only within `keeping`, so none outlives a command."""
+    """The workers that wait for a task. They are kept only inside a `keeping` block, so none outlives a command."""
 
     def __init__(self) -> None:
         self.workers: list[Worker] = []
@@ -100,7 +100,7 @@ class IdleWorkers:
 
     @contextmanager
     def keeping(self) -> Iterator[None]:
-        """Keeps idle workers for all launchers of the block. The outermost such block ends them."""
+        """Keeps idle workers alive for all launchers in the block. Leaving the outermost such block ends them."""
         self._depth += 1
         try:
             yield
@@ -110,14 +110,17 @@ class IdleWorkers:
                 self._end_all()
 
     def add(self, worker: Worker) -> None:
-        """Keeps the worker for a later task, or ends it."""
+        """Keeps the worker for a later task. Outside a `keeping` block, ends it instead."""
         if self._depth:
             self.workers.append(worker)
         else:
             end_workers(worker)
 
     def take(self, fits: Callable[[Worker], bool], code: str | None) -> Worker | None:
-        """A worker that fits, if possible one with this compiled code. If none fits, all end, to free their memory."""
+        """Removes and returns a worker that `fits`, preferring one that holds the compiled `code`.
+
+        If no worker fits, ends all idle workers to free their memory, and returns None.
+        """
         fitting = [worker for worker in self.workers if fits(worker) and worker.process.is_alive()]
         if not fitting:
             self._end_all()

@@ -42,7 +42,7 @@ class RayOptions(Section):
 
 
 class Site(NamedTuple):
-    """What a worker takes over from the process that runs the study."""
+    """The settings that a Ray worker inherits from the process that runs the study."""
 
     runs: Path
     study_folder: Path
@@ -52,7 +52,7 @@ class Site(NamedTuple):
 
 
 def open_launcher(runs: Path, folder: Path, given: Source) -> RayLauncher:
-    """Connects to the cluster at `address`. Raises BadInput where there is none, and for options that Ray refuses."""
+    """Connects to the cluster at `address`. Raises BadInput if there is none, or if Ray rejects the options."""
     options = validate(given, RayOptions)
     address, needs = options.address, options.model_dump(exclude={"address"}, exclude_none=True)
     host, colon, port = address.rpartition(":")
@@ -111,7 +111,7 @@ class RayLauncher:
 
     def __init__(self, remote: Any, site: Site, gpus: Number = 0):
         self.remote, self.site = remote, site
-        self.gpus = GpuRequest(math.ceil(gpus), "num_gpus")  # with a fraction, a task sees one
+        self.gpus = GpuRequest(math.ceil(gpus), "num_gpus")  # a task with a fraction of a GPU sees one GPU
         self.active: set[Any] = set()
 
     def submit(self, tasks: Sequence[Task]) -> list[Any]:

@@ -1,6 +1,6 @@
-"""Which tasks can share a process or compiled code, and whether compiling pays for them together.
+"""Decides which tasks can share a process or compiled code, and whether compiling is worth the time.
 
-Compiling a small model takes about as long as training it. But six seeds of one recipe compile to the same code. So a
+Compiling a small model takes about as long as training it, but all seeds of one recipe compile to the same code. So a
 local study compiles once, in a worker that then trains those runs in turn.
 """
 
@@ -18,24 +18,29 @@ from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import choose, has_compiler, is_tiny
 from actbench.training.runtime.loggers import enabled_loggers
 
-SECTIONS = {"model", "corpus", "tokenizer", "batch", "hardware"}  # of a recipe: these decide what a step computes
+# the recipe sections that determine what a step computes
+SECTIONS = {"model", "corpus", "tokenizer", "batch", "hardware"}
 SMALL_BYTES = 64 << 20
 
 
 def code_key(recipe: Recipe) -> str:
-    """Is equal for recipes that compile to the same code, such as those that differ only in seed, rate or length."""
+    """Returns a key that is equal for recipes that compile to the same code.
+
+    Examples are recipes that differ only in seed, learning rate or number of steps.
+    """
     settings = coefficient_settings(recipe.optimizer, list(placement(recipe.model)))
     frozen = [slot for slot, setting in settings.items() if setting.frozen or setting.unfreeze_after]
     return f"{recipe.model_dump_json(include=SECTIONS)} {frozen}"
 
 
 def keys_worth_sharing(plans: Sequence[Plan]) -> frozenset[str]:
-    """The `code_key`s of those runs of a study that are compiled once for several.
+    """Returns the `code_key`s for which a study compiles once and reuses the code across runs.
 
-    If that pays for one activation, it holds for all in the same model, so that the runs of a pair agree.
+    If compiling is worth it for one activation, all activations of that model are compiled, so that both runs of a pair
+    execute the same way.
     """
     by_key = grouped(filter(_can_share, plans), lambda plan: code_key(plan.recipe))
-    models = {_model_key(group[0].recipe) for group in by_key.values() if len(group) > 1 and _pays(group)}
+    models = {_model_key(group[0].recipe) for group in by_key.values() if len(group) > 1 and _is_worth_compiling(group)}
     return frozenset(key for key, group in by_key.items() if _model_key(group[0].recipe) in models)
 
 
@@ -48,10 +53,11 @@ def compiles_tiny_models(recipes: Sequence[Recipe]) -> bool:
 
 
 def leaves_no_state(task: Task, recipe: Recipe) -> bool:
-    """Whether a task on this recipe's model leaves nothing in its process that could change a later task.
+    """Whether a task on this recipe's model leaves no state in its process that could affect a later task.
 
-    A user's activation might, by a counter in its module or by patching torch. So its task is a worker's last, and
-    loads its code from torch's cache on disk. Loggers have such state too: trackio keeps its first folder.
+    A user's activation might leave state, such as a counter in its module or a patch to torch. So a worker ends after
+    such a task, and the next one loads the compiled code from torch's disk cache. Loggers keep state too: trackio keeps
+    its first folder.
     """
     for name in {spec.name for spec in placement(recipe.model).values()}:
         if source_file(name) or not is_built_in(name):
@@ -62,10 +68,10 @@ def leaves_no_state(task: Task, recipe: Recipe) -> bool:
 
 
 def memory_group(recipe: Recipe) -> str:
-    """Is equal for pre-trainings that may follow each other in a worker.
+    """Returns a key that is equal for pre-training runs that may share a worker.
 
-    A run records the peak memory of its process, which cannot be reset. So only runs of the same size share one, or
-    runs whose tensors are small beside the libraries.
+    A run records the peak memory of its process, which cannot be reset. So runs share a process only if they have the
+    same size, or if their tensors are small compared with the libraries.
     """
     tensor_bytes = footprint.memory_bytes(recipe, "fp32", device="cpu") - footprint.PROCESS_BYTES
     return "small" if tensor_bytes < SMALL_BYTES else code_key(recipe)
@@ -73,11 +79,12 @@ def memory_group(recipe: Recipe) -> str:
 
 def _can_share(plan: Plan) -> bool:
     device = plan.hardware.device
-    is_compilable = device == "cpu" or has_compiler(device)  # of a CPU without one, the study says what it costs
+    # A CPU without a compiler counts too, so that the scheduler can warn about the missing compiler.
+    is_compilable = device == "cpu" or has_compiler(device)
     return is_compilable and plan.hardware.strategy == "single" and plan.recipe.hardware.compile != "never"
 
 
-def _pays(group: Sequence[Plan]) -> bool:
+def _is_worth_compiling(group: Sequence[Plan]) -> bool:
     recipes = [plan.recipe for plan in group]
     return recipes[0].hardware.compile == "always" or is_long_enough_to_compile(recipes, group[0].hardware.device)
 

@@ -1,7 +1,7 @@
-"""A Slurm cluster, through submitit: the pre-trainings as one job array, each follow-up as a job of its own.
+"""Launches on a Slurm cluster through submitit: pre-training as one job array, each downstream job on its own.
 
-submitit writes `slurm/<job id>_...` in the study's folder: task, log and result of each of the study's jobs. The queue
-shows which of them are active, so a restarted study reattaches to its jobs.
+submitit writes each job's task, log and result to `slurm/<job id>_...` in the study's folder. Slurm's queue shows which
+of these jobs are active, so a restarted study reattaches to them.
 """
 
 from __future__ import annotations
@@ -43,13 +43,16 @@ ENDED = {
     "TIMEOUT",
 }  # fmt: skip
 USER_SETTINGS = ("SBATCH_", "SLURM_CLUSTERS", "SLURM_CONF", "SLURM_JWT")  # prefixes of variables
-MAX_ARRAY = 1000  # Slurm's own limit is 1001 unless the cluster's says otherwise
+MAX_ARRAY = 1000  # Slurm's default limit is 1001
 POLL_S = 10.0  # queue polling interval
 FIRST_TIMEOUT_S, TIMEOUT_S, RETRY_S = 20.0, 900.0, 3.0  # of squeue: at start-up, later, and between attempts
 
 
 def _minutes(value: Any) -> int:
-    """[days-]hours[:minutes[:seconds]], minutes or minutes:seconds, as sbatch takes them; rounded up. 0 is no limit."""
+    """Parses a time limit in sbatch's formats, and rounds it up to whole minutes. 0 means no limit.
+
+    The formats are [days-]hours[:minutes[:seconds]], minutes, and minutes:seconds.
+    """
     match = re.fullmatch(r"(?:(\d+)-)?(\d+)(?::(\d+))?(?::(\d+))?", str(value))
     if match is None:
         raise ValueError(f"'{value}' is not a time: minutes, or as in 1-12:00:00")
@@ -61,7 +64,7 @@ def _minutes(value: Any) -> int:
 
 
 def _lines(value: object) -> list[str]:
-    """One line may be given without a list."""
+    """Accepts a list of lines, or a single line without a list."""
     items = value if isinstance(value, list) else [value]
     return [str(item) for item in items]
 
@@ -90,7 +93,7 @@ SlurmOptions = create_model(  # type: ignore[call-overload]
 
 
 def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
-    """Raises BadInput where there is no Slurm, or its controller does not answer."""
+    """Opens the Slurm launcher. Raises BadInput if Slurm is not installed, or if its controller does not respond."""
     options = validate(given, SlurmOptions)
     values = options.model_dump(exclude={"keep_jobs", "max_num_timeout"}, exclude_none=True)
     if not options.exclusive:
@@ -99,7 +102,8 @@ def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
     values["additional_parameters"] = {"requeue": True, "ntasks": 1, **(options.additional_parameters or {})}
     if "cpus_per_gpu" not in values:
         cpus = values.setdefault("cpus_per_task", 1)
-        values["srun_args"] = [f"--cpus-per-task={cpus}", *(options.srun_args or [])]  # since 22.05 not inherited
+        # srun does not inherit it since Slurm 22.05
+        values["srun_args"] = [f"--cpus-per-task={cpus}", *(options.srun_args or [])]
     try:
         python = shlex.join([sys.executable, *([] if _imports_from_working_folder() else ["-P"])])
         executor = SlurmExecutor(folder.resolve() / "slurm", max_num_timeout=options.max_num_timeout, python=python)
@@ -113,7 +117,7 @@ def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
 def _imports_from_working_folder() -> bool:
     """Whether this process imports from the working folder, as under `python -m`.
 
-    If it does not, its jobs must not either: a user's statistics.py may lie there.
+    If it does not, its jobs must not either, because a user's file such as statistics.py could shadow a module.
     """
     return not {"", str(Path.cwd())}.isdisjoint(sys.path)
 
@@ -157,7 +161,11 @@ def _outside_this_job() -> Iterator[None]:
 
 
 def _is_running(job: str) -> bool:
-    """Queries by array task id, as in "12_3": one job's plain id is also the array's, and would match all its jobs."""
+    """Whether the job is running.
+
+    `job` must be an array task id, as in "12_3". One job's plain id is also the id of its array, and would match all
+    jobs in it.
+    """
     return _squeue(f"--job={job}", "--format=%T").stdout.strip() == "RUNNING"
 
 
@@ -175,7 +183,7 @@ class SlurmLauncher:
         self.runs, self.executor, self.keep_jobs = runs, executor, keep_jobs
         self.gpus = GpuRequest(gpus, "gpus_per_node")
         self.active: set[str] = set()  # ids of jobs whose outcome is not known
-        self.partial: set[str] = set()  # adopted jobs that make only some of their task's runs
+        self.partial: set[str] = set()  # reattached jobs that cover only some of their task's runs
         self.polls_ended: Counter[str] = Counter()  # consecutive polls that found a job ended
         self.states = self._queue(FIRST_TIMEOUT_S)
         self._polled_at = time.monotonic()
@@ -212,7 +220,11 @@ class SlurmLauncher:
         return [jobs[i] for i in range(len(tasks))]
 
     def outcome(self, job: str) -> TaskResult | None:
-        """A job without a result has ended only if two polls agree: a shared file system may show the result late."""
+        """Returns the job's result, or None until it has ended.
+
+        A job without a result file counts as ended only after two polls agree, because a shared file system may show
+        the file late.
+        """
         paths = self._paths(job)
         if paths.result_pickle.exists():
             outcome, value = pickle_load(paths.result_pickle)  # what the job returned, or else its traceback
@@ -235,7 +247,7 @@ class SlurmLauncher:
         """After Ctrl-C and without `keep_jobs`, makes all jobs save their state and exit. Otherwise they continue."""
         if signal_number != signal.SIGINT or self.keep_jobs or not self.active:
             return
-        self._cancel("--state=PENDING")  # first: else the end of one job starts the next
+        self._cancel("--state=PENDING")  # first, or a pending job would start when a running job ends
         self._cancel("--state=RUNNING", "--signal=INT")
         end = time.monotonic() + self.executor.parameters["signal_delay_s"]
         while time.monotonic() < end:

@@ -1,4 +1,4 @@
-"""What a worker process does: one task after another. pool.py starts it, and decides which tasks it may get."""
+"""The main loop of a worker process, which runs one task after another. pool.py starts the process."""
 
 import gc
 import os
@@ -39,9 +39,9 @@ def main(connection: Connection, threads: int, builds_headers: bool) -> None:
 
 
 def _perform(item: WorkItem, connection: Connection) -> None:
-    """Does the task, and sends its result. If its messages go to a log, it sends each warning too, as text.
+    """Runs the task and sends its result. If the task's messages go to a log, also sends each warning as a string.
 
-    After a signal, the process ends once the run's state is saved.
+    After a signal, the process exits once the run's state is saved.
     """
 
     def send_warning(warning: str) -> None:
@@ -59,7 +59,7 @@ def _perform(item: WorkItem, connection: Connection) -> None:
 
 @contextmanager
 def _output_to(log: Path | None) -> Iterator[None]:
-    """Appends the block's stdout and stderr to the file, also what C libraries write."""
+    """Appends the block's stdout and stderr to `log`, including the output of C libraries."""
     if log is None:
         yield
         return
@@ -77,7 +77,7 @@ def _output_to(log: Path | None) -> Iterator[None]:
 
 
 def _free_memory() -> None:
-    gc.collect()  # a model is in cycles of references, and would otherwise stay in memory beside the next one
+    gc.collect()  # a model has reference cycles, so it would otherwise stay in memory during the next task
     return_freed_memory()
     if torch.cuda.is_initialized():
         torch.cuda.empty_cache()

@@ -1,7 +1,8 @@
-"""`--add`: one more activation in a study.
+"""`--add`: adds an activation to a study.
 
-A study may name its activations in a recipe, in any axis, or in experiments of their own. So no axis is extended.
-Instead, each run of the baseline is repeated with the new function, which gives it the same seeds, grid and follow-ups.
+A study may name its activations in a recipe, in any axis, or in separate experiments, so there is no single axis to
+extend. Instead, each run of the baseline is repeated with the new activation, which thus gets the same seeds, grid and
+downstream jobs.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,14 +23,14 @@ from actbench.study.reading.jobs import Draft, Job
 from actbench.study.schema import Study
 
 
-class Written(NamedTuple):
+class ListedRun(NamedTuple):
     """A run that the study file lists."""
 
     draft: Draft
     recipe: Recipe
 
 
-def add_activation(text: str, study: Study, runs: Sequence[Written]) -> tuple[Study, list[Job]]:
+def add_activation(text: str, study: Study, runs: Sequence[ListedRun]) -> tuple[Study, list[Job]]:
     """Returns the study with the comparisons of an activation, such as "mine.py:x_gelu", and that activation's jobs.
 
     Raises BadInput if the study's models cannot be built with it.
@@ -40,50 +41,54 @@ def add_activation(text: str, study: Study, runs: Sequence[Written]) -> tuple[St
         raise BadInput(Problem(f"the study's models have no activation: {NO_FEED_FORWARD}", place))
     jobs: list[Job] = []
     comparisons = list(study.comparisons)
-    for of_model in _models_without_controls(runs):
-        baseline = study.baseline_of(of_model[0].recipe.name)
+    for model_runs in _models_without_controls(runs):
+        baseline = study.baseline_of(model_runs[0].recipe.name)
         with rewriting_problems(lambda problem: replace(problem, where=problem.where or place)):
-            added = list(_repeated_with(text, place, of_model, baseline))
-        if added and not any(_have_same_function(run.recipe, added[0].recipe) for run in of_model):
-            _check_name(_name(label_of(added[0].recipe)), study, of_model, place)
+            added = list(_repeated_with(text, place, model_runs, baseline))
+        if added and not any(_have_same_function(run.recipe, added[0].recipe) for run in model_runs):
+            _check_name(_name(label_of(added[0].recipe)), study, model_runs, place)
             jobs += added
-            comparisons += _comparisons(added[0], study, of_model)
+            comparisons += _comparisons(added[0], study, model_runs)
     if not jobs:
         log.warning(f"{place} has no effect: the study has that activation already")
     return study.model_copy(update={"comparisons": tuple(dict.fromkeys(comparisons))}), jobs
 
 
-def _models_without_controls(runs: Sequence[Written]) -> list[list[Written]]:
-    """The runs of each model in which activations are compared. A control, such as an untrained model, has only one.
+def _models_without_controls(runs: Sequence[ListedRun]) -> list[list[ListedRun]]:
+    """Groups the runs by model, and leaves out controls such as an untrained model.
 
-    If the study compares none so far, only a model of a single step is taken for a control.
+    A control is recognised by having only one activation. If no model has several, only a model that trains for a
+    single step counts as a control.
     """
     models = list(grouped(runs, lambda run: (run.recipe.name, run.recipe.budget)).values())
-    comparing = [of_model for of_model in models if len({_variant(run.recipe) for run in of_model}) > 1]
-    trained = [of_model for of_model in models if of_model[0].recipe.total_steps != 1]
+    comparing = [model_runs for model_runs in models if len({_variant(run.recipe) for run in model_runs}) > 1]
+    trained = [model_runs for model_runs in models if model_runs[0].recipe.total_steps != 1]
     return comparing or trained or models
 
 
-def _repeated_with(text: str, place: str, runs: Sequence[Written], baseline: str) -> Iterator[Job]:
-    """Yields the baseline's jobs with another activation, at each scale that the model's runs have."""
+def _repeated_with(text: str, place: str, runs: Sequence[ListedRun], baseline: str) -> Iterator[Job]:
+    """Yields the baseline's jobs with the activation `text`, once for each `activation_scale` among the runs."""
     activation = activation_spec(text).model_dump()
     for scale in sorted({run.recipe.model.activation_scale for run in runs}):
         for run in _baseline_runs(runs, baseline):
-            draft = run.draft.with_key(ACTIVATION, None, place)  # or the baseline's options might stay
+            draft = run.draft.with_key(ACTIVATION, None, place)  # clears the baseline's options first
             draft = draft.with_key(ACTIVATION, activation, place)
             yield draft.with_key("model.activation_scale", scale, place).resolve()
 
 
-def _baseline_runs(runs: Sequence[Written], baseline: str) -> list[Written]:
-    """The runs of the first variant that has the baseline's label or, if there is none, its activation."""
+def _baseline_runs(runs: Sequence[ListedRun], baseline: str) -> list[ListedRun]:
+    """Returns the runs of the first variant with the baseline's label or, failing that, the baseline's activation."""
     labelled = [run for run in runs if label_of(run.recipe) == as_label(baseline)]
     candidates = labelled or [run for run in runs if _name(label_of(run.recipe)) == _name(baseline)]
     by_variant = grouped(candidates, lambda run: _variant(run.recipe))
     return next(iter(by_variant.values()), [])
 
 
-def _check_name(name: str, study: Study, runs: Sequence[Written], place: str) -> None:
-    """Raises BadInput if the study uses the name as short for a label, because a claim could then change its runs."""
+def _check_name(name: str, study: Study, runs: Sequence[ListedRun], place: str) -> None:
+    """Raises BadInput if the study uses `name` as shorthand for a longer label.
+
+    After adding an activation of that name, a claim could silently refer to different runs.
+    """
     used = [study.baseline_of(runs[0].recipe.name), *(claim.activation for claim in study.all_claims)]
     for pair in study.comparisons:
         used += [pair.activation, pair.against]
@@ -93,16 +98,19 @@ def _check_name(name: str, study: Study, runs: Sequence[Written], place: str) ->
         raise BadInput(Problem(message, place, hint="write that whole label in the study's file"))
 
 
-def _comparisons(job: Job, study: Study, runs: Sequence[Written]) -> Iterator[PlannedComparison]:
-    """Yields the study's extra comparisons that apply to the job: with a rival, or with itself in another mode."""
+def _comparisons(job: Job, study: Study, runs: Sequence[ListedRun]) -> Iterator[PlannedComparison]:
+    """Yields the study's extra comparisons that also apply to the added job.
+
+    These compare the activation with another baseline, or with itself in another fine-tuning mode.
+    """
     label = label_of(job.recipe)
-    rivals = {_name(label_of(run.recipe)) for run in runs} - {_name(study.baseline_of(job.recipe.name))}
+    other_baselines = {_name(label_of(run.recipe)) for run in runs} - {_name(study.baseline_of(job.recipe.name))}
     for pair in study.comparisons:
         if _name(pair.activation) == _name(pair.against):
             for mode in _tuning_modes(job):
                 if f"{TUNE}={mode})" in pair.against and f"{TUNE}=" not in pair.activation:
                     yield PlannedComparison(activation=label, against=label_of(job.recipe, f"{TUNE}={mode}"))
-        elif _name(pair.against) in rivals and (MATCHED in pair.against) == (MATCHED in label):
+        elif _name(pair.against) in other_baselines and (MATCHED in pair.against) == (MATCHED in label):
             yield PlannedComparison(activation=label, against=pair.against)
 
 
@@ -118,7 +126,7 @@ def _have_same_function(first: Recipe, second: Recipe) -> bool:
 
 
 def _variant(recipe: Recipe) -> str:
-    """Tells a model's activations apart, and one activation whose coefficients are trained in different ways."""
+    """Returns a key that distinguishes a model's activations, and different ways to train their coefficients."""
     return f"{label_of(recipe)} {recipe.optimizer.activation} {recipe.optimizer.activation_overrides}"
 
 

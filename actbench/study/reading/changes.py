@@ -1,4 +1,4 @@
-"""What the command line changes in a study: `--set` and `--data`. added.py has `--add`."""
+"""Applies the command line's `--set` and `--data` to a study. added.py handles `--add`."""
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -18,8 +18,8 @@ from actbench.study.schema import Experiment
 from actbench.training.hf.import_model import PREFIX
 
 ZERO_SHOT, PERPLEXITY = "zero-shot", "perplexity"
-BESIDE_SETTINGS = ("tasks", "seeds", "draws")  # the keys of a fine-tuning that --set reaches besides its settings
-OF_TRAINING = ("budget.", "optimizer.", "schedule.")
+JOB_KEYS = ("tasks", "seeds", "draws")  # the keys outside `settings` that --set can change in a fine-tuning job
+TRAINING_PREFIXES = ("budget.", "optimizer.", "schedule.")
 HOW_TO_ADD = "--add NAME adds an activation to a study"
 
 
@@ -27,11 +27,14 @@ HOW_TO_ADD = "--add NAME adds an activation to a study"
 class Changes:
     """Overrides of a study file.
 
-    `keys` ("key=value") apply to every base recipe, before the axes. A key that begins with a follow-up's name, as in
-    "glue.train_size=300", fixes that setting in all such follow-ups and removes it from their grids. `data` names the
-    data of follow-ups and of transfer tests, as in {"glue": "GLUE", "snli": "snli_1.0_test.jsonl"}. Where a follow-up
-    and a test have the same name, a folder goes to the follow-up and a file to the test. `activations`, such as
-    "mine.py:x_gelu", are trained and compared beside the study's own.
+    `keys` ("key=value") apply to every base recipe, before the axes. A key that begins with the name of a downstream
+    job, as in "glue.train_size=300", fixes that setting in all such jobs and removes it from their grids.
+
+    `data` gives the paths to the data of downstream jobs and transfer tests, as in {"glue": "GLUE", "snli":
+    "snli_1.0_test.jsonl"}. If a job and a transfer test have the same name, a folder goes to the job and a file to the
+    test.
+
+    `activations`, such as "mine.py:x_gelu", are trained and compared in addition to the study's own.
     """
 
     keys: tuple[str, ...] = ()
@@ -40,9 +43,9 @@ class Changes:
 
 
 def apply_changes(changes: Changes, study: Source) -> Source:
-    """Changes the follow-ups in a study's source, and returns what to merge over every base recipe.
+    """Applies the changes to the downstream jobs in `study`, and returns the overrides for every base recipe.
 
-    Raises BadInput for a key without a value, and for data that no follow-up has.
+    Raises BadInput for a key without a value, and for data that no downstream job uses.
     """
     overrides = apply_overrides(Source({}), changes.keys)
     _move_to_follow_ups(overrides, study)
@@ -51,17 +54,17 @@ def apply_changes(changes: Changes, study: Source) -> Source:
 
 
 class IgnoredKey(NamedTuple):
-    """A key of --set or of an axis that does not reach an experiment's runs."""
+    """A key from --set or from an axis that has no effect on an experiment's runs."""
 
     key: str
-    experiment: int  # its index
+    experiment: int  # the experiment's index
     reason: str
     hint: str = ""
-    is_lost: bool = False  # by accident; otherwise the experiment has its own value
+    is_lost: bool = False  # a later axis drops it; if False, the experiment overrides it or does not use it
 
 
 def ignored_keys(changes: Source, experiment: Experiment, index: int, in_recipes: set[str]) -> Iterator[IgnoredKey]:
-    """Yields each key that the experiment sets again or does not use, or that its recipes lose."""
+    """Yields each key that the experiment overrides or does not use, or that a later axis drops from its recipes."""
     listed = dict(experiment.values_by_key) | experiment.grid
     varied: set[str] = set()  # an axis of whole sections varies the keys within them
     for name, values in listed.items():
@@ -73,15 +76,15 @@ def ignored_keys(changes: Source, experiment: Experiment, index: int, in_recipes
         if key in given and any(f"{other}.".startswith(f"{key}.") for other in varied):
             hint = HOW_TO_ADD if key == f"{ACTIVATION}.name" else "change its axis in the file"
             yield IgnoredKey(key, index, "it lists its own values", hint)
-        elif key in given and key.startswith(OF_TRAINING) and experiment.recipe.startswith(PREFIX):
+        elif key in given and key.startswith(TRAINING_PREFIXES) and experiment.recipe.startswith(PREFIX):
             yield IgnoredKey(key, index, "a published model is not pre-trained here", "leave it out")
         elif key not in in_recipes:
-            hint = "list it as an axis after that one"
+            hint = "list it as an axis after that section"
             yield IgnoredKey(key, index, "a later axis replaces its section", hint, is_lost=True)
 
 
 def problems_of_ignored(ignored: Sequence[IgnoredKey], changes: Source, study: Source) -> Iterator[Problem]:
-    """Yields a problem for each key that an axis drops, and for each key of --set that no experiment takes."""
+    """Yields a problem for each key that an axis drops, and for each --set key that no experiment uses."""
     n_experiments = len(study.data["experiments"])
     counts = Counter(each.key for each in ignored)
     given = {key for key, _ in flat(changes.data)}
@@ -93,7 +96,7 @@ def problems_of_ignored(ignored: Sequence[IgnoredKey], changes: Source, study: S
 
 
 def _move_to_follow_ups(overrides: Source, study: Source) -> None:
-    """Moves the overrides that begin with a follow-up's kind, as glue.lr and zero-shot.limit do, into the study."""
+    """Moves overrides for downstream jobs, such as glue.lr and zero-shot.limit, from `overrides` into the study."""
     follow_ups = {key: section for key, section in _sections(study.data) if _kind(section)}
     for prefix in list(overrides.data):
         named = {key: section for key, section in follow_ups.items() if _kind(section) == prefix}
@@ -103,7 +106,7 @@ def _move_to_follow_ups(overrides: Source, study: Source) -> None:
         values = overrides.data.pop(prefix)
         if not isinstance(values, dict):
             hint = f"name one of its keys: --set {prefix}.KEY=VALUE"
-            raise BadInput(Problem(f"'{prefix}' is a follow-up", overrides.place(prefix), hint=hint))
+            raise BadInput(Problem(f"'{prefix}' is a downstream job", overrides.place(prefix), hint=hint))
         for key, follow_up in named.items():
             for name, value in values.items():
                 changed_key = _set_key(follow_up, name, value)
@@ -111,8 +114,8 @@ def _move_to_follow_ups(overrides: Source, study: Source) -> None:
 
 
 def _set_key(follow_up: dict[str, Any], name: str, value: object) -> str:
-    """Sets a follow-up's key, or a fine-tuning's setting, which then leaves its grid. Returns the dotted key."""
-    if "finetune" not in follow_up or name in BESIDE_SETTINGS:
+    """Sets a key of a downstream job, and returns its dotted name. A fine-tuning setting is removed from the grid."""
+    if "finetune" not in follow_up or name in JOB_KEYS:
         follow_up[name] = value
         return name
     follow_up["settings"] = {**as_mapping(follow_up.get("settings")), name: value}
@@ -121,7 +124,7 @@ def _set_key(follow_up: dict[str, Any], name: str, value: object) -> str:
 
 
 def _check_prefix(prefix: str, place: str, follow_ups: Collection[dict[str, Any]]) -> None:
-    """Raises BadInput for a key that is meant for a follow-up, but begins with none that the study has."""
+    """Raises BadInput for a key that is meant for a downstream job, but does not name any of the study's jobs."""
     if prefix in Recipe.model_fields or find_key(prefix, Recipe):
         return
     for follow_up in follow_ups:
@@ -135,21 +138,22 @@ def _check_prefix(prefix: str, place: str, follow_ups: Collection[dict[str, Any]
 
 def _no_follow_up(name: str, place: str, known: Collection[str]) -> BadInput:
     hint = nearest(name, known) or "the study has none"
-    return BadInput(Problem(f"no follow-up is called '{name}'", place, hint=hint))
+    return BadInput(Problem(f"no downstream job is called '{name}'", place, hint=hint))
 
 
 def _set_data(paths: Mapping[str, str], study: Source) -> None:
-    """Gives the study's follow-ups and transfer tests their data, by their names."""
+    """Sets the data paths of the study's downstream jobs and transfer tests, which `paths` gives by name."""
     sections = dict(_sections(study.data))
     names = {key: _name(section) for key, section in sections.items()}
-    corpora = {key: section.get("corpus") for key, section in sections.items()}  # read first: aliases share a section
+    # Read these before any is changed, because YAML aliases share one section.
+    corpora = {key: section.get("corpus") for key, section in sections.items()}
     for name, path in paths.items():
         keys = [key for key in names if names[key] == name]
         if not keys:
             raise _no_follow_up(name, f"--data {name}", sorted(set(names.values()) - {""}))
         tests = [key for key in keys if ".transfer." in key]
         follow_ups = [key for key in keys if key not in tests]
-        if tests and follow_ups:  # SQuAD: a folder to learn from, and a file to test on
+        if tests and follow_ups:  # SQuAD: a folder to train on, and a file to test on
             keys = tests if Path(path).is_file() else follow_ups
         for key in keys:
             if _kind(sections[key]) == PERPLEXITY:
@@ -160,7 +164,7 @@ def _set_data(paths: Mapping[str, str], study: Source) -> None:
 
 
 def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yields the key and the data of every follow-up and every transfer test of the file."""
+    """Yields the dotted key and the data of every downstream job and every transfer test in the file."""
     for i, experiment in enumerate(_list(as_mapping(study).get("experiments"))):
         for j, follow_up in enumerate(_list(as_mapping(experiment).get("follow_ups"))):
             if isinstance(follow_up, dict):
@@ -172,12 +176,12 @@ def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def _kind(section: Mapping[str, Any]) -> str:
-    """The name by which --set finds a follow-up; empty for a transfer test."""
+    """The name by which --set refers to a downstream job; empty for a transfer test."""
     return str(section.get("finetune") or section.get("eval") or section.get("analyze") or "")
 
 
 def _name(section: Mapping[str, Any]) -> str:
-    """The name by which --data finds a follow-up or a transfer test; empty where it reads no data."""
+    """The name by which --data refers to a downstream job or a transfer test; empty if the job reads no data."""
     if _kind(section) == PERPLEXITY and section.get("corpus"):
         return PERPLEXITY
     scored = ZERO_SHOT if section.get("eval") == ZERO_SHOT else ""

@@ -14,9 +14,10 @@ from actbench.training.hf.import_model import PREFIX, checkpoint_recipe
 
 @dataclass(frozen=True)
 class Job:
-    """One pre-training run of a study and its follow-ups; `places` has each follow-up's (location, key) in the file.
+    """One pre-training run of a study, with its downstream jobs.
 
-    `points` are its recipes at the other points of the experiment's grid, whose options follow them.
+    `places` holds each downstream job's (location, key) in the study file. `recipe` is the first point of the
+    experiment's grid, and `points` are the other points. The remaining fields are the grid's options.
     """
 
     recipe: Recipe
@@ -28,7 +29,7 @@ class Job:
     extrapolate_grid: bool = False
 
     def for_several_pairs(self) -> "Job":
-        """The job in a study with several pre-training seeds. Raises BadInput if two pairs could share a subset."""
+        """Adapts the job to a study with several pre-training seeds. Raises BadInput if pairs could share a subset."""
         follow_ups = []
         for follow_up, (place, key) in zip(self.follow_ups, self.places, strict=True):
             if isinstance(follow_up, FinetuneFollowUp):
@@ -42,7 +43,7 @@ class Job:
 
 @dataclass(frozen=True)
 class Draft:
-    """One combination of an experiment's axes as it is written: a recipe's source for each point of the grid."""
+    """One combination of an experiment's axes before validation: the recipe's source for each point of the grid."""
 
     experiment: Experiment
     places: tuple[tuple[str, str], ...]
@@ -54,12 +55,13 @@ class Draft:
         return replace(self, points=[merge(point, change) for point in self.points])
 
     def resolve(self) -> Job:
-        """Raises BadInput listing every problem of the first invalid recipe."""
+        """Validates the recipes and returns their Job. Raises BadInput with all problems of the first invalid one."""
         experiment = self.experiment
         resolve = checkpoint_recipe if experiment.recipe.startswith(PREFIX) else recipe_from
         first, *others = map(resolve, self.points)
-        if any(_coefficient_settings(other) != _coefficient_settings(first) for other in others) and not _learns(first):
-            others = [other for other in others if _coefficient_settings(other) == _coefficient_settings(first)]
+        same_settings = [other for other in others if _coefficient_settings(other) == _coefficient_settings(first)]
+        if len(same_settings) < len(others) and not _has_any_coefficients(first):
+            others = same_settings  # without coefficients, a grid over their settings would repeat the same run
         grid_options = (experiment.extend_grid, experiment.interpolate_grid, experiment.extrapolate_grid)
         return Job(first, experiment.follow_ups, self.places, tuple(others), *grid_options)
 
@@ -68,6 +70,6 @@ def _coefficient_settings(recipe: Recipe) -> object:
     return recipe.optimizer.activation, recipe.optimizer.activation_overrides
 
 
-def _learns(recipe: Recipe) -> bool:
-    """Whether an activation has coefficients. If none has, a grid over their settings would repeat the same run."""
+def _has_any_coefficients(recipe: Recipe) -> bool:
+    """Whether any activation of the recipe's model has coefficients."""
     return any(has_coefficients(spec.name, spec.options) for spec in placement(recipe.model).values())

@@ -1,4 +1,4 @@
-"""The --set, --data and --add that a study last ran with. Later commands keep them, so that no run drops out."""
+"""Remembers the --set, --data and --add of a study's last run, so that later commands cover the same runs."""
 
 import os
 import shlex
@@ -17,7 +17,7 @@ from actbench.study.reading.snapshot import KEPT_CODE, TYPED_CODE
 
 
 def remember(changes: Changes, file: Path, folder: Path) -> None:
-    """Notes the options of a study's file in the study's `folder`."""
+    """Saves the options that the study `file` runs with in the study's `folder`."""
     if changes == Changes():
         (folder / options_name(file)).unlink(missing_ok=True)
     else:
@@ -28,10 +28,11 @@ def remember(changes: Changes, file: Path, folder: Path) -> None:
 def with_remembered(
     given: Changes, file: Path, runs: Path, last_folder: Path | None = None, *, may_repeat_set: bool = True
 ) -> Changes:
-    """The given options and those of the last run, which was started in `last_folder`. Says which it has added.
+    """Merges the given options with those of the study's last run, and logs the options that it adds.
 
-    Any --set replaces all earlier ones. Without one, the user may want either a rehearsal's runs or the file's own. So
-    unless `may_repeat_set`, that raises BadInput.
+    `last_folder` is the working directory of that run. Any new --set replaces all earlier ones. If the last run had a
+    --set and this command has none, the user may mean either that run's recipes or the file's own. That raises
+    BadInput, unless `may_repeat_set` allows the earlier --set to be reused.
     """
     record = runs / str(read_chain(file).data.get("name")) / options_name(file)
     if not record.exists():
@@ -49,7 +50,7 @@ def with_remembered(
     words += [f"--data {shlex.quote(f'{name}={path}')}" for name, path in data.items()]
     words += [f"--add {shlex.quote(activation)}" for activation in activations]
     if words:
-        log.info(f"as the study last ran: {' '.join(words)} (delete {record} to go without)")
+        log.info(f"as the study last ran: {' '.join(words)} (delete {record} to drop these options)")
     return Changes(given.keys or keys, {**data, **given.data}, (*activations, *given.activations))
 
 
@@ -69,5 +70,5 @@ def _seen_from_here(last: Changes, last_folder: Path | None, study_folder: Path)
 
 
 def options_name(file: Path) -> str:
-    """The file of the options. Two study files may have one name, and so share a folder."""
+    """Returns the name of the options file. It includes the study file's name, since two files may share a folder."""
     return f"options-{file.stem}.json"

@@ -16,7 +16,7 @@ from actbench.store.run import data_sha256
 from actbench.training.hf.import_model import PREFIX
 
 EXPORTED = "study.yaml"  # the study's file in an archive
-KEPT_CODE = re.compile(r"^activation-[0-9a-f]{8}(\.py|/.*\.py):\w+")  # as a run names its copy of an activation
+KEPT_CODE = re.compile(r"^activation-[0-9a-f]{8}(\.py|/.*\.py):\w+")  # the name of a run's copy of an activation
 TYPED_CODE = re.compile(r"^.*?\.py:\w+")
 
 
@@ -24,21 +24,25 @@ TYPED_CODE = re.compile(r"^.*?\.py:\w+")
 class Snapshot:
     """The YAML data of a study and of each experiment's recipe, with `extends`, --set and --data resolved.
 
-    A published model has an empty recipe. `code` has the name under which runs keep each of the user's activations,
-    by the name that was typed.
+    A published model has an empty recipe. `code` maps each of the user's activations, as typed, to the name of the
+    runs' copy of it.
     """
 
     study: dict[str, Any]
     recipes: list[dict[str, Any]]
     added: tuple[str, ...] = ()
     code: dict[str, str] = field(default_factory=dict)
-    file_hash: str = ""  # when it was read
+    file_hash: str = ""  # the hash of the study file when it was read
 
 
 def snapshot_of(
     study: Source, bases: Sequence[Source], changes: Source, added: Sequence[str], recipes: Iterable[Recipe]
 ) -> Snapshot:
-    """`bases` are the experiments' recipes with the `changes` of --set, and `recipes` those of all runs."""
+    """Returns the snapshot of a study.
+
+    `bases` are the experiments' base recipes, with the `changes` from --set applied. `recipes` are the resolved recipes
+    of all runs.
+    """
     data = as_json_data(study.data)
     written: list[dict[str, Any]] = []
     for number, (experiment, base) in enumerate(zip(data["experiments"], bases, strict=True), start=1):
@@ -62,19 +66,19 @@ def snapshot_of(
 
 
 def with_code_renamed(data: Any, names: Mapping[str, str]) -> Any:
-    """JSON data in which each activation of a file has its new name. Its options stay."""
+    """Returns the JSON data with each activation from a file renamed according to `names`. Options are kept."""
     return _with_strings(data, lambda text: TYPED_CODE.sub(lambda match: names.get(match[0], match[0]), text))
 
 
 def with_code_beside(data: Any, file: Path) -> Any:
-    """The data of an imported study, with the paths to the code that lies beside its file. Other data is unchanged."""
+    """Resolves the activation paths of an imported study relative to `file`. Other studies' data is unchanged."""
     if not (file.parent / STUDY_RECORD).is_file():
         return data
     return _with_strings(data, lambda text: KEPT_CODE.sub(lambda match: f"{file.parent}/{match[0]}", text))
 
 
 def file_hash(file: Path) -> str:
-    """The hash of a study file's data, with that of the files that it extends."""
+    """Returns the hash of a study file's data, merged with the files that it extends."""
     return data_sha256(as_json_data(read_chain(file).data))
 
 
