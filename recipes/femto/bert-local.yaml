@@ -1,6 +1,6 @@
-# A BERT that a CPU core trains in half a minute. Its attention starts local, which RAFT's does not.
-# It was chosen on seeds 10 to 13: of three pairs of batch size and rate, it gave GELU the lowest loss, and RAF's
-# differences to GELU the smallest spread.
+# A BERT that trains in half a minute on a CPU core. It uses local-attention init, which RAFT does not.
+# It was chosen on seeds 10 to 13. Of three combinations of batch size and learning rate, this one gave GELU the lowest
+# loss, and gave the differences between RAF and GELU the smallest spread.
 extends: bert.yaml
 name: bert-femto-local
 

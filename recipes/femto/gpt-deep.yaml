@@ -1,4 +1,4 @@
-# The league's decoder with six layers and sequences of 256 tokens. It trains on as many tokens, in as many steps.
+# femto/gpt-long with six layers and sequences of 256 tokens. The numbers of tokens and steps are the same.
 extends: gpt-long.yaml
 name: gpt-deep
 

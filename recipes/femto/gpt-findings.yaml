@@ -1,5 +1,6 @@
-# The decoder of `make reproduce`: the league's, with PolyCom's AdamW, compiled and on the built-in text.
-# On the league's books and tuning seed, its rate was the best of three for each of SwiGLU, PolyNorm and PolyReLU.
+# The GPT of `make reproduce`: femto/gpt-long, compiled and on the built-in corpus. It uses AdamW, like PolyCom.
+# On the books and the tuning seed of the study league-long, its learning rate was the best of three for each of SwiGLU,
+# PolyNorm and PolyReLU.
 extends: gpt-long.yaml
 name: gpt-findings
 

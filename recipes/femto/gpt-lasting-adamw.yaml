@@ -1,4 +1,4 @@
-# The long runs of `actbench try --optimizer adamw`, at the rate of its first look.
+# The long runs of `actbench try --optimizer adamw`. They use the same learning rate as its short runs.
 extends: gpt-lasting.yaml
 name: gpt-lasting-adamw
 

@@ -1,4 +1,5 @@
-# The long runs of `actbench try`, which give its verdict: 17 tokens a parameter. The built-in text is enough for them.
+# The long runs of `actbench try`, which give its verdict: 17 tokens per parameter.
+# The built-in corpus is large enough for them.
 extends: gpt-quiet.yaml
 name: gpt-lasting
 

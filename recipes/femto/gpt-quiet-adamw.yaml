@@ -1,4 +1,4 @@
-# The first look of `actbench try --optimizer adamw`: the same model, at the rate that suits AdamW.
+# The short runs of `actbench try --optimizer adamw`: femto/gpt-quiet, with a learning rate that suits AdamW.
 extends: gpt-quiet.yaml
 name: gpt-quiet-adamw
 

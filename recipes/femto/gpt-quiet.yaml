@@ -1,4 +1,4 @@
-# The first look of `actbench try`, which a CPU core trains in 20 seconds. docs/results.md says how it was chosen.
+# The short runs of `actbench try`: 20 seconds each on a CPU core. docs/results.md says how the recipe was chosen.
 extends: gpt.yaml
 name: gpt-quiet
 

@@ -1,4 +1,5 @@
-# The last rung of `actbench try --ladder`, with the depth, width and rate of Pythia-160M. It has not run on a GPU.
+# The largest model of `actbench try --ladder`, with the depth, width and learning rate of Pythia-160M.
+# We have not run it on a GPU.
 extends: 35m.yaml
 name: ladder-110m
 

@@ -1,4 +1,4 @@
-# The third rung of `actbench try --ladder`: a LLaMA-style decoder for a night on one GPU. It has not run on one.
+# The third model size of `actbench try --ladder`: a LLaMA-style GPT for a night on one GPU. We have not run it on one.
 # Depth, width, optimiser and schedule are those of Pythia-31M (EleutherAI/pythia, models/31M).
 name: ladder-13m
 
@@ -14,7 +14,7 @@ model:
 
 corpus: {source: hub, dataset: HuggingFaceFW/fineweb-edu, subset: sample-10BT, max_tokens: 230_000_000}
 tokenizer: {kind: byte_bpe, vocab_size: 32000}   # LLaMA's size
-batch: {sequences: 64, length: 512}              # far below Pythia's, which would leave a hundred steps
+batch: {sequences: 64, length: 512}              # far smaller than Pythia's batch, which would leave a hundred steps
 budget: {steps: 6720}
 optimizer: {lr: 1e-3, betas: [0.9, 0.95], eps: 1e-8, weight_decay: 0.1, clip_norm: 1.0}
 schedule: {kind: cosine, warmup_fraction: 0.01, final_fraction: 0.1}

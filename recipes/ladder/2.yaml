@@ -1,5 +1,6 @@
-# The second rung of the ladder of short runs; femto/gpt-quiet is the first. Depth, width, length and tokens grow together.
-# All rungs have one vocabulary size, so that on one text a nat per token is the same amount on each.
+# The second model size in the scaling ladder of short runs. femto/gpt-quiet is the first.
+# Depth, width, sequence length and tokens grow together. All sizes have the same vocabulary size, so that their losses
+# per token on one corpus are comparable.
 extends: ../femto/gpt-quiet.yaml
 name: ladder-2
 

@@ -1,4 +1,5 @@
-# The fourth rung of `actbench try --ladder`, with the depth, width and rate of Pythia-70M. It has not run on a GPU.
+# The fourth model size of `actbench try --ladder`, with the depth, width and learning rate of Pythia-70M.
+# We have not run it on a GPU.
 extends: 13m.yaml
 name: ladder-35m
 

@@ -1,5 +1,5 @@
-# The last rung of the ladder of short runs, with GPT-2 small's depth, width and length.
-# It is made for a GPU, but has not run on one, and its rate is extrapolated.
+# The largest model in the scaling ladder of short runs, with GPT-2 small's depth, width and sequence length.
+# It is meant for a GPU, but we have not run it on one, and its learning rate is extrapolated.
 extends: 4.yaml
 name: ladder-5
 

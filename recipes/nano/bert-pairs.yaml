@@ -1,5 +1,5 @@
 # The README's BERT: it pre-trains in minutes on a CPU, and then learns to compare two texts from 100 examples.
-# docs/recipes.md says where it departs from BERT, and docs/results/raft.md how it was chosen.
+# docs/recipes.md says how it differs from BERT, and docs/results/raft.md says how it was chosen.
 extends: bert-local.yaml
 name: bert-pairs
 
@@ -11,7 +11,7 @@ model:
   pooling: mean
 
 tokenizer: {vocab_size: 2048}
-batch: {sequences: 32, length: 32, echo: 1.0}  # in short sequences it learns sooner to find a token again
+batch: {sequences: 32, length: 32, echo: 1.0}  # with short sequences, it learns sooner to match repeated tokens
 budget: {steps: 1200}
 optimizer: {kind: muon, lr: 5e-3, muon_momentum: 0.9}
 validation: {fraction: 0.05, sequences: 1024, every_steps: 400}

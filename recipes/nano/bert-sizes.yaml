@@ -1,4 +1,5 @@
-# The BERT of the study raft-sizes, which sets its width and its steps. polycom/dense-sizes says where to get its corpus.
+# The BERT of the study raft-sizes, which sets its width and number of steps.
+# polycom/dense-sizes says where to get its corpus.
 extends: bert-local.yaml
 name: bert-sizes
 

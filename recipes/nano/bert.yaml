@@ -1,5 +1,6 @@
-# A BERT for two minutes on two CPU cores, which may stall at first. nano/bert-local compares activations better.
-# Unlike RAFT it clips gradients, and has no dropout and no decay on the coefficients: raft/nano/pretrain-bert-raf follows RAFT.
+# A BERT that trains in two minutes on two CPU cores, and whose loss may plateau at first.
+# nano/bert-local is better for comparing activations. Unlike RAFT, this recipe clips gradients, and has no dropout and
+# no weight decay on the activation's coefficients. raft/nano/pretrain-bert-raf follows RAFT.
 name: bert-nano
 seed: 0
 
@@ -11,8 +12,8 @@ model:
   d_ff: 512
   dropout: 0.0
   norm_placement: deepnet      # as RAFT: x * (2N)^(1/4) + f(x), norm after
-  positions: rotary            # with learned ones it takes a small BERT thousands of steps to learn more than how frequent words are
-  activation: {name: gelu}     # of every layer; activation_overrides changes single layers, or the pooler's tanh
+  positions: rotary            # with learned positions, a small BERT needs thousands of steps to beat the unigram loss
+  activation: {name: gelu}     # in every layer; activation_overrides changes single layers, or the pooler's tanh
 
 corpus:
   source: builtin              # Python's own documentation and the dependencies' docstrings: no download
@@ -34,7 +35,7 @@ optimizer:
   betas: [0.9, 0.98]
   weight_decay: 0.01
   activation:
-    lr: 5e-3                   # RAFT trains its coefficients at their own rate, constant after the warm-up
+    lr: 5e-3                   # as in RAFT, the coefficients have their own learning rate, constant after warm-up
     schedule: constant
 
 schedule:

@@ -1,6 +1,7 @@
-# A decoder that copies from its context, and so scores above chance on SciQ and LAMBADA. A CPU core trains it in
-# three minutes. It was chosen with SwiGLU on seed 1290, by the nine runs of docs/results/record/copying-pilot.csv. They were scored on
-# LAMBADA after its first 4,000 items and, in the place of SciQ, on 400 questions of SQuAD with three wrong answers each.
+# A GPT that copies from its context, and so scores above chance on SciQ and LAMBADA.
+# It trains in three minutes on a CPU core. It was chosen with SwiGLU on seed 1290, from the nine runs in
+# docs/results/record/copying-pilot.csv. Those runs were scored on LAMBADA without its first 4,000 items and, instead of
+# SciQ, on 400 SQuAD questions with three wrong answers each.
 extends: gpt.yaml
 name: gpt-copying
 

@@ -1,4 +1,5 @@
-# A LLaMA-style decoder that a CPU core trains in a minute. It shows the machinery, not the paper's results.
+# A LLaMA-style GPT that trains in a minute on a CPU core.
+# It demonstrates the pipeline, and does not reproduce the paper's results.
 name: gpt-nano
 seed: 0
 
@@ -11,7 +12,7 @@ model:
   d_ff: 512                    # swiglu gets 344, so that parameters match
   dropout: 0.0
   activation: {name: gelu}
-  init_std: small              # sqrt(2 / (5 d_model)), as PolyCom's code
+  init_std: small              # sqrt(2 / (5 d_model)), as in PolyCom's code
 
 corpus:
   source: builtin

@@ -1,5 +1,6 @@
-# A BERT that trains in half a minute on a CPU core. With short sequences and more masked tokens it soon learns to attend
-# to a token's neighbours; with long ones, luck decides when, and hides what the activation does.
+# A BERT that trains in half a minute on a CPU core.
+# With short sequences and more masked tokens, it soon learns to attend to neighbouring tokens. With long sequences,
+# that point varies so much between seeds that it hides the effect of the activation.
 extends: bert.yaml
 name: bert-short
 

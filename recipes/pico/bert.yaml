@@ -1,4 +1,4 @@
-# A BERT that ends 2 nats below what word frequencies alone give, after a minute and a half on a CPU core.
+# A BERT that ends 2 nats below the unigram loss, after a minute and a half on a CPU core.
 extends: ../nano/bert.yaml
 name: bert-pico
 
@@ -8,4 +8,4 @@ budget: {steps: 1120}
 optimizer: {lr: 1.2e-2}
 validation: {sequences: 512, every_steps: 140}
 checkpoint: {every_steps: 560}
-hardware: {compile: never}     # it would be half done before it is compiled
+hardware: {compile: never}     # compiling would take half as long as the whole run

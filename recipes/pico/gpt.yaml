@@ -1,4 +1,4 @@
-# A decoder that ends 2 nats below what word frequencies alone give, after half a minute on a CPU core.
+# A GPT that ends 2 nats below the unigram loss, after half a minute on a CPU core.
 extends: ../nano/gpt.yaml
 name: gpt-pico
 

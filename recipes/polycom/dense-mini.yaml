@@ -1,10 +1,10 @@
-# PolyCom's dense model at 4 x 256, on text of your own, for a GPU or ten minutes of two CPU cores.
+# PolyCom's dense model with 4 layers of width 256, on your own corpus: for a GPU, or ten minutes on two CPU cores.
 extends: dense-nano.yaml
 name: polycom-dense-mini
 
 model:
   d_model: 256
-  d_ff: 1056                   # 3/2 of swiglu's 704, as the paper
+  d_ff: 1056                   # 3/2 of swiglu's 704, as in the paper
 
 tokenizer:
   vocab_size: 8192
@@ -19,7 +19,7 @@ optimizer:
   lr: 1e-3
 
 validation:
-  fraction: 0.12               # of a few megabytes of text
+  fraction: 0.12               # suits a corpus of a few megabytes
   sequences: 512
   every_steps: 200
 

@@ -1,10 +1,11 @@
-# PolyCom's dense model for two CPU cores and a minute. It shows the machinery, not the paper's results.
+# PolyCom's dense model, scaled down to a minute on two CPU cores.
+# It demonstrates the pipeline, and does not reproduce the paper's results.
 extends: ../nano/gpt.yaml
 name: polycom-dense-nano
 
 model:
   n_layers: 4
-  d_ff: 528                    # 3/2 of swiglu's 352, as the paper: both have the same number of parameters
+  d_ff: 528                    # 3/2 of swiglu's 352, as in the paper: both have the same number of parameters
   tie_embeddings: false        # paper
   activation: {name: poly_norm}
 

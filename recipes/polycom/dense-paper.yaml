@@ -3,10 +3,11 @@
 # It needs one GPU of 80 GB. For eight, add --set hardware.strategy=fsdp --set hardware.devices=8 --set batch.accumulate=2.
 #
 # Where this departs from the paper or its code:
-# - The rate ends at 3e-5, as in the released script. The paper says 1.5e-5, which is `--set schedule.final_fraction=0.05`.
+# - The learning rate ends at 3e-5, as in the released script. The paper says 1.5e-5, which is
+#   `--set schedule.final_fraction=0.05`.
 # - There is no dropout. The released script leaves Megatron's 0.1 on; whether the paper's runs did is not known.
-# - LLaMA's tokenizer is neither WordPiece nor byte-level BPE: one of the same size is trained.
-# - RedPajama-1T is not downloaded: its JSON lines are read from the working folder, each source's from a folder of its own.
+# - LLaMA's tokenizer is neither WordPiece nor byte-level BPE, so a byte-level BPE of the same size is trained instead.
+# - RedPajama-1T is not downloaded. Its JSON lines are read from the working folder, with one subfolder per source.
 name: polycom-1b
 seed: 0
 
@@ -26,7 +27,7 @@ model:
 
 corpus:
   source: mixture
-  parts:                       # paper: RedPajama-1T, by its data card's shares in billions of tokens; our bounds: of 100 B tokens
+  parts:                       # paper: RedPajama-1T, weighted by its data card's billions of tokens; max_tokens: our caps for 100 B tokens
     - {weight: 878, source: files, files: [redpajama-1t/common_crawl/**/*.jsonl*], max_tokens: 73_000_000_000}
     - {weight: 175, source: files, files: [redpajama-1t/c4/*.jsonl*], max_tokens: 15_000_000_000}
     - {weight: 59, source: files, files: [redpajama-1t/github/*.jsonl*], max_tokens: 5_000_000_000}
@@ -40,7 +41,7 @@ tokenizer:
   vocab_size: 32000            # paper: LLaMA's
 
 batch:
-  sequences: 64                # released script: 262,144 tokens a step
+  sequences: 64                # released script: 262,144 tokens per step
   length: 4096                 # paper
   accumulate: 16               # our choice: 4 sequences at a time
 
@@ -55,7 +56,7 @@ optimizer:
   clip_norm: 1.0               # paper
   activation:
     weight_decay: 0.0          # paper
-    schedule: same             # the coefficients learn as everything else
+    schedule: same             # the coefficients follow the same schedule as the weights
 
 schedule:
   kind: cosine                 # paper

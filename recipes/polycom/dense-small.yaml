@@ -1,4 +1,4 @@
-# PolyCom's dense model at 12 x 768: some hours on one GPU. Sized by us.
+# PolyCom's dense model with 12 layers of width 768: some hours on one GPU. The size is our choice.
 extends: ../small/gpt.yaml
 name: polycom-dense-small
 

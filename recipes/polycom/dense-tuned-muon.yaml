@@ -1,4 +1,4 @@
-# polycom/dense-tuned, with Muon in the place of AdamW.
+# polycom/dense-tuned, with Muon instead of AdamW.
 extends: dense-tuned.yaml
 name: dense-tuned-muon
 

@@ -1,5 +1,5 @@
-# The decoder in which PolyNorm meets a tuned SwiGLU: 60 tokens a parameter, in sequences of 128.
-# It needs 55 MB of text to repeat none. The study polynorm-settings says which text we used.
+# The GPT in which PolyNorm is compared with a tuned SwiGLU: 60 tokens per parameter, in sequences of 128.
+# It needs a corpus of 55 MB to stay within one epoch. The study polynorm-settings says which corpus we used.
 extends: ../ladder/430k.yaml
 name: dense-tuned
 

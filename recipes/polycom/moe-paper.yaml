@@ -1,19 +1,21 @@
 # PolyCom's mixture of experts (Zhuo et al., ICLR 2025, arXiv 2411.03884): OLMoE-1B-7B (Muennighoff et al. 2024, arXiv
 # 2409.02060) with PolyNorm, 6.92 B parameters, 1.28 B of them active. "Released config" is
 # moe_model/configs/exps/OLMoE-1B-7B-0924_PolyNorm.yml of BryceZhuo/PolyCom. The paper ran one seed.
-# It needs eight GPUs of 80 GB: moe-paper-fsdp.yaml divides it among them.
+# It needs eight GPUs of 80 GB: moe-paper-fsdp.yaml shards it across them.
 #
 # Where this departs from the paper or its code:
-# - There each device balances the experts' load over its own 4 sequences. Here the load is that of all 32 of a micro-batch.
-# - The paper validates on eleven other texts, such as C4 and WikiText-103. Here it is held-out text; `validation.sets` adds others.
-# - Weights of the released config are cut off at three standard deviations: here they are normal.
-# - Its cosine reaches down to 10 % after 5,000 B tokens, 25 times as many as were trained on. At 201 B it stands at
-#   99.6 % of its peak: here it is constant.
-# - It decays norms as well: here vectors are not decayed.
-# - It skips sequences with long repetitions: here they are trained on.
-# - Its tokenizer is GPT-NeoX's for Dolma: a byte-level BPE of the embedding's size is trained.
-# - OLMoE-mix-0924 is not downloaded: its JSON lines are read from the working folder. Every file there is packed.
-#   The whole data set has 4,060 B tokens, so a twentieth of each source is enough.
+# - The released code balances the experts' load over each device's 4 sequences. Here it is balanced over all 32
+#   sequences of a micro-batch.
+# - The paper validates on eleven other datasets, such as C4 and WikiText-103. Here validation is on held-out data;
+#   `validation.sets` adds other datasets.
+# - The released config truncates the initial weights at three standard deviations. Here they are not truncated.
+# - Its cosine schedule reaches 10% after 5,000 B tokens, 25 times as many as were trained on. At 201 B it is still at
+#   99.6% of its peak, so here the learning rate is constant.
+# - It applies weight decay to the norms too. Here no vector has weight decay.
+# - It skips sequences with long repetitions. Here they are trained on.
+# - Its tokenizer is GPT-NeoX's for Dolma. Here a byte-level BPE of the embedding's size is trained instead.
+# - OLMoE-mix-0924 is not downloaded. Its JSON lines are read from the working folder, and every file there is packed.
+#   The whole dataset has 4,060 B tokens, so a twentieth of each source is enough.
 name: polycom-moe
 seed: 0
 
@@ -29,7 +31,7 @@ model:
   qk_norm: true                # released config: attention_layer_norm
   tie_embeddings: false        # released config
   init_std: 0.02               # released config: init_fn normal
-  init_outputs: same           # released config: one spread for all weights
+  init_outputs: same           # released config: the same standard deviation for all weights
   activation: {name: poly_norm, order: 3, norm: rms, eps: 1e-6}  # released code; the paper's Eq. 3 differs: norm l2
   moe:
     experts: 64                # released config
@@ -51,7 +53,7 @@ tokenizer:
   vocab_size: 50304            # released config: the embedding's size
 
 batch:
-  sequences: 1024              # released config: 4,194,304 tokens a step
+  sequences: 1024              # released config: 4,194,304 tokens per step
   length: 4096                 # released config
   accumulate: 32               # released config: 4 sequences at a time on each of eight devices
 
@@ -66,7 +68,7 @@ optimizer:
   clip_norm: 1.0               # released config
   activation:
     weight_decay: 0.0          # paper
-    schedule: same             # the coefficients learn as everything else
+    schedule: same             # the coefficients follow the same schedule as the weights
 
 schedule:
   kind: constant               # see above

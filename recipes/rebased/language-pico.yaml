@@ -1,4 +1,4 @@
-# The decoder in which the study `rebased-language` measures the loss: pico/gpt with longer sequences, for twice the steps.
+# The GPT of the study rebased-language: pico/gpt with longer sequences and twice as many steps.
 extends: ../pico/gpt.yaml
 name: language-pico
 

@@ -1,4 +1,5 @@
-# Associative recall at a size that a CPU core trains in a minute. It was chosen with softmax alone, which must pass 95 %.
+# Associative recall, scaled down to a minute on a CPU core.
+# The recipe was chosen with softmax attention alone, which had to exceed 95% accuracy.
 extends: recall-paper.yaml
 name: recall-nano
 

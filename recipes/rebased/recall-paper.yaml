@@ -1,19 +1,24 @@
-# ReBased's test of associative recall (Aksenov et al. 2024, arXiv 2402.10644), as in corl-team/rebased. It needs a GPU.
-# studies/rebased-paper.yaml has the other lengths, widths and rates.
+# ReBased's associative-recall task (Aksenov et al. 2024, arXiv 2402.10644), as in corl-team/rebased. It needs a GPU.
+# studies/rebased-paper.yaml has the other sequence lengths, widths and learning rates.
 #
 # Where this departs from the released code:
-# - There the kernels have 12 heads at every width, and softmax has one. Here all three have heads of width 16, so that a pair
-#   shares its weights. A kernel's state has the same size either way: 256 numbers for each channel of the values.
-# - There softmax has biases, and dropout on its attention weights. Here no attention has either.
-# - There the weight decay of 0.1 acts on every parameter. Here it spares biases and norms, so also the scales and shifts that
-#   ReBased learns.
-# - There attention's output matrix starts with a standard deviation of 0.01 with softmax, and of 0.02 with the kernels. Here it
-#   is 0.01 with all three; `--set model.init_outputs=same` makes it 0.02. The other matrices start at 0.02, as there.
-# - There the convolution's weights start uniform. Here they are normal, with the same variance.
-# - There a block adds its normalised output to itself, in the place of a feed-forward block. Here it adds nothing.
-# - There training stops at an accuracy of 99 %, and a run's best epoch counts. Here all runs are equally long, and the end counts.
-# - There the rate falls once an epoch, and here in every step.
-# - There training is in fp32. Here it is in bf16 where that is faster, unless you add `--set hardware.precision=fp32`.
+# - The code gives the linear-attention kernels 12 heads at every width, and softmax one head. Here all three have heads
+#   of width 16, so that a pair shares its initial weights. In both cases a kernel's state has 256 numbers per value
+#   channel.
+# - The code's softmax attention has biases, and dropout on its attention weights. Here no attention has either.
+# - The code applies the weight decay of 0.1 to every parameter. Here biases and norms are exempt, including ReBased's
+#   learnable scales and shifts.
+# - The code initialises attention's output projection with a standard deviation of 0.01 for softmax, and 0.02 for the
+#   kernels. Here it is 0.01 for all three; `--set model.init_outputs=same` makes it 0.02. The other linear layers use
+#   0.02, as in the code.
+# - The code initialises the convolution uniformly. Here its weights are normal, with the same variance.
+# - In the code, a block adds its normalised output to itself instead of having a feed-forward block. Here it adds
+#   nothing.
+# - The code stops training at 99% accuracy, and reports a run's best epoch. Here all runs are equally long, and the
+#   final value is reported.
+# - The code lowers the learning rate once per epoch. Here it is lowered at every step.
+# - The code trains in fp32. Here training is in bf16 where that is faster, unless you add
+#   `--set hardware.precision=fp32`.
 name: recall-paper
 seed: 0
 

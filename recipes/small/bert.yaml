@@ -1,4 +1,5 @@
-# A BERT of 12 x 512 on English Wikipedia: about 1e18 FLOPs, some hours on one GPU. Sized by us; the rest as RAFT.
+# A BERT with 12 layers of width 512 on English Wikipedia: about 1e18 FLOPs, some hours on one GPU.
+# The size is our choice, and the rest follows RAFT.
 name: bert-small
 seed: 0
 
@@ -17,7 +18,7 @@ corpus:
   dataset: wikimedia/wikipedia
   subset: 20231101.en          # RAFT: the dump of 2020-05-01
   text_field: text
-  revision: null               # the newest; the run notes which commit that was
+  revision: null               # the newest; the run records the commit
 
 tokenizer:
   kind: wordpiece
@@ -38,7 +39,7 @@ optimizer:
   weight_decay: 0.01           # RAFT
   clip_norm: 1.0               # our choice; RAFT does not clip
   activation:
-    lr: 5e-3                   # RAFT trains its coefficients at their own rate, constant after the warm-up
+    lr: 5e-3                   # as in RAFT, the coefficients have their own learning rate, constant after warm-up
     schedule: constant
 
 schedule:
@@ -46,7 +47,7 @@ schedule:
   warmup_fraction: 0.01        # RAFT
 
 validation:
-  fraction: 0.005              # of a large corpus, a small share is plenty
+  fraction: 0.005              # a small fraction of a large corpus is enough
   sequences: 8192              # RAFT: 50,000
   every_steps: 500
 

@@ -1,12 +1,12 @@
-# Does the README's BERT learn STS-B, and does its pre-training show there?
+# Does the README's BERT learn STS-B, and does pre-training improve its score?
 #   actbench study run bert-pairs --jobs 2 --data glue=GLUE
 #
 # Stated before the runs. The recipe aims at a Spearman correlation of 60 with 100 examples, and of 75 with all.
-# It was chosen on seed 0 and on the selection set; these seeds and the development set had no part in that.
+# It was chosen on seed 0 and on the selection set; neither these seeds nor the development set were used for that.
 name: bert-pairs
-title: Does a BERT of three minutes learn to compare two texts?
+title: Does a BERT that pre-trains in three minutes learn to compare two texts?
 about: >-
-  A BERT of 0.56 M parameters with GELU is fine-tuned on STS-B after pre-training, and from its initial weights.
+  A BERT of 0.56 M parameters with GELU is fine-tuned on STS-B, both after pre-training and from its initial weights.
 
 experiments:
   - recipe: ../nano/bert-pairs.yaml
@@ -24,7 +24,7 @@ experiments:
         settings: {epochs: 2, precision: fp32}
 
   - recipe: ../nano/bert-pairs.yaml
-    axes:                      # one step that changes nothing
+    axes:                      # an untrained model: one step at a negligible learning rate
       name: [bert-untrained]
       seed: [900, 901, 902]
       budget.steps: [1]

@@ -1,11 +1,12 @@
-# The gates of recent open models against SwiGLU: 102 runs, in about an hour and a half on two slow cores.
+# The gated activations of recent open models against SwiGLU: 102 runs, about an hour and a half on two slow cores.
 #   actbench study run gates --jobs 2
-# These are the long runs of `actbench try NAME --against swiglu --set seed=1500`, and each command reuses the other's.
+# These are the long runs of `actbench try NAME --against swiglu --set seed=1500`, so the two commands share their runs.
 name: gates
-title: What do the gates of recent models gain, and what do they cost?
+title: What do the gated activations of recent models gain, and what do they cost?
 about: >-
-  The decoder of `actbench try` is trained with each gate as its makers wrote it, and with ReGLU, ReLU² and PolyNorm. Beside the
-  loss, each model's units needed and its largest input of a down projection are measured.
+  The GPT of `actbench try` is trained with each gated activation as its authors defined it, and with ReGLU, ReLU² and
+  PolyNorm. Besides the loss, we measure each model's active neurons (CETT, at +1% perplexity) and its max activation
+  (the down projection's input).
 baseline: swiglu
 margin: 0.005
 
@@ -29,7 +30,7 @@ experiments:
     follow_ups:
       - analyze: units
 
-  # As in `try`, the functions that were better or worse as written are trained again at GELU's scale.
+  # As in `try`, the activations that were better or worse unscaled are trained again, scale-matched to GELU.
   - recipe: ../femto/gpt-lasting.yaml
     axes:
       seed: *seeds

@@ -1,15 +1,16 @@
-# GELU and 31 other built-in activations, as written and at GELU's scale, for 15 tokens a parameter: about 550 runs.
+# Ranks GELU and 31 other built-in activations, unscaled and scale-matched, at 15 tokens per parameter: about 550 runs.
 #   actbench study run league-long --jobs 2 --set 'corpus={source: files, files: [books]}'
-# --only NAME trains one function and GELU. docs/results.md says how to get the books; without --set the text is the built-in one.
+# --only NAME trains one activation and GELU. docs/results.md says how to get the books. Without --set, the built-in
+# corpus is used.
 name: league-long
 title: Which activation should I use, once scale and learning rate are accounted for?
 about: >-
-  A small decoder is trained with GELU and 31 other activations, each as it is written and at GELU's scale. Each has its own best learning
-  rate, which a separate seed chooses, and six paired seeds.
+  A small GPT is trained with GELU and 31 other activations, each both unscaled and scale-matched to GELU. Each has its
+  own learning rate, tuned on a separate seed, and six paired seeds.
 baseline: gelu
 
-# Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of tests for each scale.
-# Each claim is about the function as written, and is tested alone.
+# Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of comparisons for
+# each scale. Each claim is about the unscaled activation, and is tested separately.
 margin: 0.01                   # as stated before its runs; the default is 0.005
 claims:
   - {text: "RAFT: RAF reaches a lower validation loss than GELU.", activation: raf}
@@ -17,7 +18,7 @@ claims:
   - {text: "PolyCom: PolyNorm reaches a lower validation loss than GELU.", activation: poly_norm}
   - {text: "Shazeer 2020: SwiGLU reaches a lower validation loss than GELU.", activation: swiglu}
   - {text: "Primer: ReLU² reaches a lower validation loss than GELU.", activation: relu2}
-comparisons:                   # PolyCom has the first two below SwiGLU, Primer (So et al. 2021) the third level with it or better
+comparisons:                   # PolyCom reports that the first two beat SwiGLU; Primer (So et al. 2021), that the third matches or beats it
   - {activation: poly_norm, against: swiglu}
   - {activation: poly_relu, against: swiglu}
   - {activation: relu2, against: swiglu}
@@ -25,7 +26,7 @@ comparisons:                   # PolyCom has the first two below SwiGLU, Primer 
 experiments:
   - recipe: ../femto/gpt-long.yaml
     axes:
-      model.activation.name: [gelu, raf, rbf]  # they start at GELU's scale
+      model.activation.name: [gelu, raf, rbf]  # these have GELU's scale at initialisation
       seed: &seeds [40, 41, 42, 43, 44, 45]
     grid: &rates
       optimizer.lr: [5e-3, 1e-2, 2e-2]

@@ -1,19 +1,20 @@
 # PolyCom's own runs (Zhuo et al. 2025, arXiv 2411.03884): 1B dense and 1B-7B mixture of experts, one seed each.
-# A dense run takes one GPU of 80 GB, and a mixture eight: docs/scaling-out.md has the two commands.
+# A dense run takes one GPU of 80 GB, and a mixture of experts takes eight; docs/scaling-out.md has the two commands.
 # polycom/dense-paper and polycom/moe-paper list where pre-training departs from the paper.
 #
 # The zero-shot tasks come from lm-evaluation-harness (the extra `eval`), or from --data zero-shot=DIR.
 # With neither they are left out, and a later `study run` adds them. Departures:
-# - Table 1 does not name its metrics. It gets those of Table 3 here: `acc_norm` for HellaSwag, PIQA and ARC-C, else `acc`.
+# - Table 1 does not name its metrics. We use those of Table 3: `acc_norm` for HellaSwag, PIQA and ARC-C, else `acc`.
 # - Table 3 was scored by OLMo's code, with its prompts. mmlu_continuation stands for its MMLU-Var: both score the answers' texts.
-# We have never run this study at its full size, and have no results of it.
+# We have never run this study at its full size, and have no results for it.
 name: polycom-paper
 title: PolyCom as published
 about: >-
-  The paper's dense decoders of 1.35 B parameters with every activation and its ablations, and its mixtures of experts of
-  6.92 B parameters with SwiGLU and PolyNorm; beside them the L2 norm, both types of each composition, fixed coefficients,
-  and coefficients for each expert, which the paper does not have. One seed each, as in the paper: an order, and no more.
-  As in the paper's code, HellaSwag, PIQA, ARC-Challenge, OpenBookQA and MMLU are scored per character.
+  The paper's dense GPTs of 1.35 B parameters, with every activation and ablation, and its mixtures of experts of 6.92 B
+  parameters, with SwiGLU and PolyNorm. The study adds variants that the paper does not have: the L2 norm, both types of
+  each composition, frozen coefficients, and separate coefficients for each expert. As in the paper, each has one seed,
+  which gives a ranking but no verdict. As in the paper's code, HellaSwag, PIQA, ARC-Challenge, OpenBookQA and MMLU are
+  scored per character.
 baseline: swiglu
 
 experiments:
@@ -29,10 +30,10 @@ experiments:
         - {name: poly_norm, order: 2}
         - {name: poly_norm, order: 4}
         - {name: poly_norm, norm: l2}              # the paper's Eq. 3
-        - {name: polycom, kind: 1, inner: norm}    # type I of what poly_norm is type II of
+        - {name: polycom, kind: 1, inner: norm}    # type I counterpart of poly_norm, which is type II
         - {name: poly_relu, order: 2}
         - {name: poly_relu, order: 4}
-        - {name: polycom, kind: 2, inner: relu}    # type II of what poly_relu is type I of
+        - {name: polycom, kind: 2, inner: relu}    # type II counterpart of poly_relu, which is type I
         - {name: polycom, kind: 2, inner: sigmoid}
         - {name: polycom, kind: 2, inner: silu}
         - {name: poly_prelu}
@@ -42,9 +43,9 @@ experiments:
         tasks: [arc_easy, arc_challenge, hellaswag, piqa, sciq, winogrande]
         optional: true
       - analyze: rank                              # Fig. 6
-      - analyze: similarity                        # Fig. 7; on held-out text, since the paper names none
+      - analyze: similarity                        # Fig. 7; on held-out data, since the paper names no dataset
 
-  - recipe: ../polycom/dense-paper.yaml            # fixed coefficients
+  - recipe: ../polycom/dense-paper.yaml            # frozen coefficients
     axes:
       model.activation.name: [poly_norm, poly_relu]
       optimizer.activation.frozen: [true]
@@ -60,7 +61,7 @@ experiments:
       - analyze: rank
       - analyze: similarity
 
-  - recipe: ../polycom/moe-paper-fsdp.yaml          # coefficients of each expert's own
+  - recipe: ../polycom/moe-paper-fsdp.yaml          # separate coefficients for each expert
     axes:
       model.activation.name: [poly_norm]
       model.moe.activation_sharing: [expert]

@@ -8,7 +8,7 @@ about: >-
   largest. No earlier experiment has used these six seeds.
 baseline: swiglu
 
-claims:                        # stated before the runs; each is tested alone
+claims:                        # stated before the runs; each is tested separately
   - {text: PolyNorm has a lower loss than SwiGLU in the largest GPT, paper: -0.019, activation: poly_norm, model: gpt-1.5m}
   - {text: PolyReLU has a lower loss than SwiGLU in the largest GPT, paper: -0.012, activation: poly_relu, model: gpt-1.5m}
 

@@ -1,11 +1,12 @@
-# PolyCom's comparison (Zhuo et al. 2025, arXiv 2411.03884) at 12 x 768: dense, experts and ablations; GPU hours.
-# We have never run this study at its full size, and have no results of it.
+# PolyCom's comparison (Zhuo et al. 2025, arXiv 2411.03884) with 12 layers of width 768: dense models, mixtures of
+# experts and ablations. Each run takes hours on a GPU.
+# We have never run this study at its full size, and have no results for it.
 name: polycom-small
-title: PolyCom at 12 x 768
+title: PolyCom with 12 layers of width 768
 about: >-
-  Dense decoders with every activation of the paper and its ablations, and mixtures of experts with SwiGLU and PolyNorm,
-  three seeds each. Asked is whether PolyNorm reaches a lower validation loss than SwiGLU, as in the paper its training loss is
-  lower; three seeds give an order, and no verdict.
+  Dense GPTs with every activation and ablation of the paper, and mixtures of experts with SwiGLU and PolyNorm, on three
+  seeds each. The question is whether PolyNorm reaches a lower validation loss than SwiGLU; the paper reports a lower
+  training loss. Three seeds give a ranking, but no verdict.
 baseline: swiglu
 
 experiments:
@@ -21,17 +22,17 @@ experiments:
         - {name: poly_norm, order: 2}
         - {name: poly_norm, order: 4}
         - {name: poly_norm, norm: l2}              # the paper's Eq. 3
-        - {name: polycom, kind: 1, inner: norm}    # type I of what poly_norm is type II of
+        - {name: polycom, kind: 1, inner: norm}    # type I counterpart of poly_norm, which is type II
         - {name: poly_relu, order: 2}
         - {name: poly_relu, order: 4}
-        - {name: polycom, kind: 2, inner: relu}    # type II of what poly_relu is type I of
+        - {name: polycom, kind: 2, inner: relu}    # type II counterpart of poly_relu, which is type I
         - {name: polycom, kind: 2, inner: sigmoid}
         - {name: polycom, kind: 2, inner: silu}
         - {name: poly_prelu}
         - {name: poly_relu_norm}
       seed: [0, 1, 2]
 
-  - recipe: ../polycom/dense-small.yaml            # fixed coefficients
+  - recipe: ../polycom/dense-small.yaml            # frozen coefficients
     axes:
       model.activation.name: [poly_norm, poly_relu]
       optimizer.activation.frozen: [true]
@@ -42,7 +43,7 @@ experiments:
       model.activation.name: [swiglu, poly_norm]
       seed: [0, 1, 2]
 
-  - recipe: ../polycom/moe-small.yaml               # coefficients of each expert's own
+  - recipe: ../polycom/moe-small.yaml               # separate coefficients for each expert
     axes:
       model.activation.name: [poly_norm]
       model.moe.activation_sharing: [expert]

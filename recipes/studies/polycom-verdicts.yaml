@@ -1,14 +1,16 @@
-# PolyCom's claims, each after at least 15 tokens a parameter:
+# PolyCom's claims, each after at least 15 tokens per parameter:
 #   actbench study run polycom-verdicts --jobs 2 --set 'corpus={source: files, files: [books]}' \
 #     --data zero-shot=eval --data perplexity=texts
-# texts/ holds the three texts that are named below; train on none of them. --only MODEL runs one model and its control.
+# texts/ holds the three evaluation corpora named below, which must not be in the training data.
+# --only MODEL runs one model and its control.
 name: polycom-verdicts
-title: Do PolyCom's claims hold in small decoders?
+title: Do PolyCom's claims hold in small GPTs?
 about: >-
-  Four decoders are trained with AdamW on six seeds: a dense one of four layers, one that copies from its context, a mixture of
-  experts, and a smaller one for the orders. As in the paper, all functions of a model share one learning rate, which is
-  its recipe's and was not tuned again. The first two have a control, SwiGLU with a quarter of the steps.
-  A measure that cannot tell it from the whole training gives no verdict.
+  Four GPTs are trained with AdamW on six seeds: a dense model with four layers, a model that copies from its context, a
+  mixture of experts, and a smaller model for comparing polynomial orders. As in the paper, all activations in a model
+  share one learning rate, which comes from the recipe and was not tuned again. The first two models have a control:
+  SwiGLU with a quarter of the steps. A measure that cannot distinguish the control from the fully trained model gives
+  no verdict.
 note: >-
   Each claim is tested alone, so a false one is supported at most once in forty times. All other pairs are corrected by Holm's method.
   Accuracy on SciQ and LAMBADA measures copying, which that decoder has built in.
@@ -29,7 +31,7 @@ claims:                        # stated before the runs; no seed is added afterw
      activation: poly_norm, model: dense, measure: loss, task: texts}
   - {text: PolyNorm beats SwiGLU in a mixture of experts, paper: -0.014, activation: poly_norm, model: mixture}
 
-  # The paper's Table 1. Its mean, +1.21, is of six tasks, so no mean of ours stands beside it. It has no LAMBADA.
+  # The paper's Table 1. Its mean of +1.21 is over six tasks, so no mean of ours is comparable. It has no LAMBADA.
   - {text: PolyNorm beats SwiGLU on SciQ, paper: '+1.10', activation: poly_norm, model: copying, task: sciq}
   - {text: PolyReLU beats SwiGLU on SciQ, paper: '+1.50', activation: poly_relu, model: copying, task: sciq}
   - {text: PolyNorm beats SwiGLU on ARC-Easy, paper: +3.07, activation: poly_norm, model: copying, task: arc_easy}
@@ -39,7 +41,8 @@ claims:                        # stated before the runs; no seed is added afterw
   - {text: PolyNorm beats SwiGLU in bits per byte, paper: not measured,
      activation: poly_norm, model: copying, measure: bits_per_byte, task: zero-shot}
 
-  # Its Figures 6 and 7. SwiGLU's matrices are narrower, which alone lowers their rank, so GELU is the fair rival.
+  # The paper's Figures 6 and 7. SwiGLU's matrices are narrower, which in itself lowers their rank, so GELU is the fair
+  # baseline.
   - {text: PolyNorm's up matrices have a higher rank than GELU's, paper: higher,
      activation: poly_norm, against: gelu, model: dense, measure: rank_up, direction: higher}
   - {text: PolyNorm's down matrices have a higher rank than GELU's, paper: higher,
@@ -51,7 +54,7 @@ claims:                        # stated before the runs; no seed is added afterw
   - {text: PolyNorm's layers are less similar than SwiGLU's, paper: lower,
      activation: poly_norm, model: dense, measure: similarity, direction: lower}
 
-  # The paper chooses order 3. That stands if the first of these is supported, and the second refuted.
+  # The paper chooses order 3. That choice holds if the first claim below is supported, and the second refuted.
   - {text: Order 3 of PolyReLU beats order 2, paper: chooses 3, activation: poly_relu, model: orders}
   - {text: "Against the paper: order 4 beats order 3 by over 0.01 nats", paper: chooses 3,
      activation: poly_relu (order=4), against: poly_relu, model: orders, margin: 0.01}
@@ -86,7 +89,7 @@ experiments:                   # a control comes first, since its model's verdic
   - recipe: ../nano/gpt-copying.yaml
     axes: {name: [copying-quarter], seed: *seeds, model.activation.name: [swiglu], budget.steps: [1600]}
     follow_ups: &tasks
-      - {eval: zero-shot, tasks: [sciq, arc_easy, piqa, lambada], limit: 4000}  # the rest of LAMBADA chose the recipe
+      - {eval: zero-shot, tasks: [sciq, arc_easy, piqa, lambada], limit: 4000}  # the recipe was chosen on the rest of LAMBADA
   - recipe: ../nano/gpt-copying.yaml
     axes: {name: [copying], seed: *seeds, model.activation.name: *four, budget.steps: [6400]}
     follow_ups: *tasks

@@ -1,12 +1,13 @@
-# RAFT's table of GLUE with 100 examples (Fang et al. 2023, arXiv 2208.14111), for a laptop. --add gives it a row of yours:
+# RAFT's table of GLUE with 100 examples (Fang et al. 2023, arXiv 2208.14111), for a laptop. --add adds your activation:
 #   actbench study run raft-glue --jobs 2 --add mine.py:x_gelu --data glue=GLUE
 # Without --data GLUE is downloaded. raft-paper has the paper's size and settings.
 name: raft-glue
 title: GLUE with 100 examples, in a small BERT
 about: >-
-  A BERT of 0.56 M parameters is pre-trained with each activation on six seeds, and is then fine-tuned on 100 examples of
-  each of RAFT's eight tasks. Each seed draws its own examples. An untrained model shows what pre-training adds.
-  All activations have the rate that suits GELU, and the pooler keeps its tanh, where RAFT has a RAF too.
+  A BERT of 0.56 M parameters is pre-trained with each activation on six seeds, and is then fine-tuned on 100 examples
+  of each of RAFT's eight tasks. Each seed has its own random subset of the training examples. An untrained model shows
+  what pre-training adds. All activations use the learning rate that suits GELU. The pooler keeps its tanh, which RAFT
+  also replaces with a RAF.
 baseline: gelu
 
 claim:
@@ -31,7 +32,7 @@ experiments:
         settings: {train_size: 100, precision: fp32}
 
   - recipe: ../nano/bert-pairs.yaml
-    axes:                      # the control: one step that changes nothing
+    axes:                      # the untrained control: one step at a negligible learning rate
       name: [bert-untrained]
       model.activation.name: [gelu]
       seed: *seeds

@@ -1,8 +1,9 @@
 # RAFT's table of GLUE with 100 examples (Fang et al. 2023, arXiv 2208.14111), at the paper's size. A run takes one GPU.
-# The paper pre-trains each model once, which gives no verdict. Here there are six pairs, each with its own ten draws of examples.
+# The paper pre-trains each model once, which gives no verdict. Here there are six pairs, each with its own ten random
+# subsets of the training examples.
 # All else is as in the file that this one extends, which gives the source of each setting.
 # Without --data glue=DIR, GLUE is downloaded. The vocab.txt of bert-large-uncased must be in the working folder.
-# We have never run this study at its full size, and have no results of it.
+# We have never run this study at its full size, and have no results for it.
 extends: ../raft/paper/glue-low.yaml
 name: raft-paper
 title: GLUE with 100 examples, in RAFT's BERT

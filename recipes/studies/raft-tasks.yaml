@@ -1,25 +1,29 @@
 # Does RAF help a BERT on GLUE and SQuAD, as RAFT claims?
 #   actbench study run raft-tasks --jobs 2 --set 'corpus={source: files, files: [books]}' --data glue=GLUE --data squad=SQUAD
 #
-# All tests were stated before the runs. Their unit is the pre-training seed, whose fine-tunings are averaged, and each is a
-# paired t-test with a 95 % interval. There are three settings: GLUE with 100 examples, GLUE with all, and SQuAD with all.
+# All tests were stated before the runs. Each is a paired t-test with a 95% confidence interval. The unit is the
+# pre-training seed, whose fine-tuning runs are averaged. There are three settings: GLUE with 100 examples, GLUE with
+# all examples, and SQuAD with all examples.
 #
-# 1. A task counts in a setting if GELU's mean score is at least 3 points above the untrained model's, and above that of the
-#    commonest label. A setting's score is the mean of its tasks that count.
-# 2. A setting can tell a better pre-training from a worse one if GELU scores surely lower after a quarter of the steps.
-#    In a setting that cannot, a tie between RAF and GELU gets no verdict.
-# 3. RAF has a lower loss than GELU, and a higher score in each setting. Each of the four is tested alone. The mean of all
-#    eight tasks is given too. Its interval with 100 examples is held against the paper's +5.71, and SQuAD's against +2.05.
-# 4. RAF scores higher if it goes on learning in fine-tuning than if it is fixed. The three settings are corrected together.
-# 5. The learned shapes differ by layer, by the test that raft-length.yaml states.
+# 1. A task counts in a setting if GELU's mean score is at least 3 points above the untrained model's, and above the
+#    majority-class score. A setting's score is the mean over its tasks that count.
+# 2. A setting can distinguish better from worse pre-training if GELU scores significantly lower after a quarter of the
+#    steps. In a setting that cannot, a tie between RAF and GELU gets no verdict.
+# 3. RAF has a lower loss than GELU, and a higher score in each setting. Each of the four is tested separately. The mean
+#    of all eight tasks is given too. Its confidence interval with 100 examples is compared with the paper's +5.71, and
+#    SQuAD's with +2.05.
+# 4. RAF scores higher if it is trained during fine-tuning than if it is frozen. The three settings are corrected
+#    together.
+# 5. The learned shapes differ by layer, according to the test that raft-length.yaml states.
 name: raft-tasks
-title: Does RAF help a BERT on tasks?
+title: Does RAF help a BERT on downstream tasks?
 about: >-
-  A BERT of 0.56 M parameters is pre-trained on 15 tokens a parameter with GELU and with RAF, each at its own rate, and is
-  fine-tuned on GLUE and SQuAD. Two controls with GELU show whether the tasks can tell: one has a quarter of the steps, and one
-  none. The model's start, its pooling and the echo in its text are actbench's, and not RAFT's.
+  A BERT of 0.56 M parameters is pre-trained on 15 tokens per parameter with GELU and with RAF, each at its own learning
+  rate, and is fine-tuned on GLUE and SQuAD. Two controls with GELU show whether the tasks are sensitive to
+  pre-training: one has a quarter of the steps, and the other is untrained. The model's initialisation, its pooling and
+  the repeated spans in its training sequences (`batch.echo`) are actbench's choices, and not RAFT's.
 baseline: gelu
-comparisons:                   # whether the functions should go on learning
+comparisons:                   # should the rational functions stay trainable in fine-tuning?
   - {activation: raf (pooler raf init=tanh), against: 'raf (pooler raf init=tanh, tune=fixed-activation)'}
 
 claims:
@@ -33,7 +37,8 @@ experiments:
       model:
         - activation: {name: gelu}
         - activation: {name: raf}
-          # RAFT has one in the pooler too. Ours starts as the tanh that it replaces, so that both models start alike.
+          # RAFT has a RAF in the pooler too. Ours is initialised to the tanh that it replaces, so both models start
+          # alike.
           activation_overrides: [{slot: pooler, name: raf, init: tanh}]
     grid: &rates {optimizer.lr: [2.5e-3, 5e-3, 1e-2]}
     extend_grid: true
@@ -76,7 +81,7 @@ experiments:
     follow_ups: [*few, *all, *squad]
 
   - recipe: ../nano/bert-pairs-long.yaml
-    axes:                      # one step that changes nothing
+    axes:                      # an untrained model: one step at a negligible learning rate
       name: [bert-untrained]
       seed: *seeds
       budget.steps: [1]

@@ -1,8 +1,9 @@
-# ReBased's main figure (Aksenov et al. 2024, arXiv 2402.10644): 600 runs, each for a GPU. One length is --only recall-512.
+# ReBased's main figure (Aksenov et al. 2024, arXiv 2402.10644): 600 GPU runs. --only recall-512 runs one length.
 #   actbench study run rebased-paper --launcher slurm --launcher-set partition=gpu --launcher-set gpus_per_node=1
 # ../rebased/recall-paper.yaml lists where it departs from the released code. The paper has five seeds; a verdict needs six.
-# It chooses each rate by the accuracy of those seeds; here the loss of another seed does. Its Mamba and RWKV are left out.
-# We have never run this study at its full size, and have no results of it.
+# The paper chooses each learning rate by the accuracy on those seeds; we use the loss on a separate seed. We leave out
+# its Mamba and RWKV.
+# We have never run this study at its full size, and have no results for it.
 extends: rebased.yaml
 name: rebased-paper
 title: Softmax, Based and ReBased on associative recall, at the paper's sizes

@@ -1,13 +1,13 @@
 # ReBased's comparison (Aksenov et al. 2024, arXiv 2402.10644) at a size for two CPU cores:
 #   actbench study run rebased --jobs 2
-# rebased-paper.yaml has the paper's sizes, and rebased-language.yaml the loss on text.
+# rebased-paper.yaml has the paper's sizes, and rebased-language.yaml measures the language-modelling loss.
 name: rebased
 title: Softmax, Based and ReBased on associative recall
 about: >-
   A convolution and one layer of attention learn to look up the values of 16 keys. The three models differ in the function that
   turns scores into attention weights. Each is trained at its own best learning rate, with six seeds.
 baseline: softmax
-comparisons:                   # the paper has ReBased ahead
+comparisons:                   # the paper reports that ReBased is better
   - {activation: rebased, against: based}
 
 experiments:

@@ -1,5 +1,6 @@
-# The vanilla model as small as BERT-mini (Turc et al. 2019), on text of your own: minutes on a GPU, three quarters of an hour on two CPU cores with AMX.
-# recipes/studies/record/raft-text.yaml and raft-text-two-cores.yaml train it beside its RAF twin, fine-tune and compare both.
+# RAFT's GELU baseline at the size of BERT-mini (Turc et al. 2019), on your own corpus.
+# It takes minutes on a GPU, or three quarters of an hour on two CPU cores with AMX. The studies raft-text and
+# raft-text-two-cores train it beside the same model with RAF, then fine-tune and compare both.
 extends: ../nano/pretrain-bert-gelu.yaml
 name: raft-bert-mini
 
@@ -19,7 +20,7 @@ budget:
   steps: 8000                  # paper: 23,000
 
 validation:
-  fraction: 0.12               # of a few megabytes of text; paper's recipe: 0.005
+  fraction: 0.12               # suits a corpus of a few megabytes; paper's recipe: 0.005
   sequences: 1024              # paper: 50,000
   every_steps: 500
 

@@ -1,4 +1,4 @@
-# RAFT's baseline with GELU, made small for two CPU cores.
+# RAFT's baseline with GELU, scaled down for two CPU cores.
 extends: pretrain-bert-raf.yaml
 
 model:

@@ -1,5 +1,6 @@
-# The paper's pre-training made small: two CPU cores take some minutes. It shows the machinery, not the paper's results.
-# All that is said here is a size, or what so small a model needs to learn anything.
+# RAFT's pre-training, scaled down to some minutes on two CPU cores.
+# It demonstrates the pipeline, and does not reproduce the paper's results. Every change here is either a size, or
+# something that so small a model needs in order to learn at all.
 extends: ../paper/pretrain-bert-raf.yaml
 name: raft-bert-nano
 
@@ -8,10 +9,10 @@ model:
   d_model: 128                 # paper: 768
   n_heads: 4                   # paper: 12
   d_ff: 512                    # paper: 3072
-  positions: rotary            # paper: learned, which takes small models thousands of steps
+  positions: rotary            # paper: learned positions, with which a small model needs thousands of steps
 
 corpus:
-  source: builtin              # paper: Wikipedia. Text of your own: --set corpus.source=files --set 'corpus.files=[...]'
+  source: builtin              # paper: Wikipedia. For your own corpus: --set corpus.source=files --set 'corpus.files=[...]'
 
 tokenizer:
   file: null                   # paper: bert-large-uncased's
@@ -26,7 +27,7 @@ budget:
   steps: 900                   # paper: 23,000
 
 optimizer:
-  lr: 3e-3                     # paper: 7e-4; a small model takes more
+  lr: 3e-3                     # paper: 7e-4; a small model needs a higher learning rate
 
 schedule:
   warmup_fraction: 0.1         # paper: 0.01, which would be nine steps

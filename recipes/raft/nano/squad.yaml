@@ -1,44 +1,46 @@
-# SQuAD 1.1 with 100, 300 and all questions, as RAFT fine-tunes (Fang et al. 2023, arXiv 2208.14111).
-# The same as ../paper/squad.yaml but for sizes: fewer seeds and epochs, and a rate that suits a nano model.
+# SQuAD 1.1 with 100, 300 and all questions, as in RAFT (Fang et al. 2023, arXiv 2208.14111).
+# A scaled-down ../paper/squad.yaml: fewer seeds and epochs, and a learning rate that suits a nano model.
 # Data: train-v1.1.json and dev-v1.1.json, --data squad=DIR; without it, they are downloaded.
 name: raft-squad-nano
 title: RAFT on SQuAD, at nano scale
 about: >-
-  BERT with GELU and with learnable rational functions, pre-trained alike, fine-tuned on SQuAD 1.1 with 100, 300 and all
-  questions, with rational functions also while these stay fixed. The epoch is chosen on questions of the training set; the development set is scored once. Asked is whether rational
-  functions answer better, as the paper says of all questions; three pre-trainings give an order, and no verdict.
+  BERTs with GELU and with learnable rational functions are pre-trained in the same way, and fine-tuned on SQuAD 1.1
+  with 100, 300 and all questions. The rational functions are either trained or frozen during fine-tuning. The best
+  epoch is chosen on questions held out from the training set, and the development set is scored once. The question is
+  whether rational functions score higher, as the paper reports with all questions. Three pre-training seeds give a
+  ranking, but no verdict.
 baseline: gelu
-comparisons:                   # whether the functions should go on learning
+comparisons:                   # should the rational functions stay trainable in fine-tuning?
   - {activation: raf (pooler raf), against: 'raf (pooler raf, tune=fixed-activation)'}
 
 experiments:
   - recipe: pretrain-bert-gelu.yaml
     axes:
-      model:                   # the pair: each as its own pretrain-bert-*.yaml has it
+      model:                   # the two models, as in pretrain-bert-gelu.yaml and pretrain-bert-raf.yaml
         - activation: {name: gelu}
         - activation: {name: raf, degrees: [5, 4], init: gelu}
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
-      seed: [0, 1, 2]          # paper: one pre-training each
+      seed: [0, 1, 2]          # paper: one pre-training run each
     follow_ups:
       - finetune: squad
-        seeds: [0]  # ../paper: ten, of all questions six
+        seeds: [0]  # ../paper: ten, or six with all questions
         settings:
           train_size: 100         # paper
           epochs: 20              # paper
           lr: 5e-4                # paper: 1e-4, at which a nano model learns little
-          activation_weight_decay: 0.1  # released code: as of all else
-          activation_lr: 5e-4     # paper: mostly
+          activation_weight_decay: 0.1  # released code: the same as for the other weights
+          activation_lr: 5e-4     # paper, in most settings
           batch_size: 32          # paper
           weight_decay: 0.1       # paper
-          doc_stride: 128         # paper; of a window of 128 tokens half, see ../README.md
-          max_query_length: 64    # paper; likewise at most half
+          doc_stride: 128         # paper; capped at half of the window, see ../README.md
+          max_query_length: 64    # paper; also capped at half of the window
           n_best_size: 20         # paper
           max_answer_length: 30   # paper
           precision: fp32         # paper
           eps_before_bias_correction: true  # released code, with an eps of 1e-8
       - finetune: squad
         seeds: [0]
-        settings:              # else as above, which are the defaults
+        settings:              # the omitted settings are as above, which are the defaults
           train_size: 300
           epochs: 20              # paper
           lr: 5e-4

@@ -1,22 +1,22 @@
-# Tested without training, as RAFT does: SNLI after MNLI, TriviaQA after SQuAD (Fang et al. 2023, arXiv 2208.14111).
-# The same as ../paper/transfer.yaml but for sizes: fewer seeds and epochs, and rates that suit a nano model.
+# Zero-shot transfer, as in RAFT: from MNLI to SNLI, and from SQuAD to TriviaQA (Fang et al. 2023, arXiv 2208.14111).
+# A scaled-down ../paper/transfer.yaml: fewer seeds and epochs, and learning rates that suit a nano model.
 # Data: GLUE's and SQuAD's files, --data glue=DIR --data squad=DIR (or they are downloaded); SNLI's test set and TriviaQA's verified
 # web development set in SQuAD's format, --data snli=FILE --data triviaqa=FILE.
 name: raft-transfer-nano
 title: RAFT on tasks it was not trained on, at nano scale
 about: >-
-  BERT with GELU and with learnable rational functions, pre-trained alike, fine-tuned on MNLI and SQuAD, tested on SNLI and TriviaQA
-  without learning anything from them.
+  BERTs with GELU and with learnable rational functions are pre-trained in the same way, and fine-tuned on MNLI and
+  SQuAD. They are then tested on SNLI and TriviaQA without further training.
 baseline: gelu
 
 experiments:
   - recipe: pretrain-bert-gelu.yaml
     axes:
-      model:                   # the pair: each as its own pretrain-bert-*.yaml has it
+      model:                   # the two models, as in pretrain-bert-gelu.yaml and pretrain-bert-raf.yaml
         - activation: {name: gelu}
         - activation: {name: raf, degrees: [5, 4], init: gelu}
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
-      seed: [0, 1, 2]          # paper: one pre-training each
+      seed: [0, 1, 2]          # paper: one pre-training run each
     follow_ups:
       - finetune: glue
         tasks: [mnli]
@@ -24,7 +24,7 @@ experiments:
         settings:
           epochs: 3              # ../paper: 10
           lr: 5e-4                # ../paper: 5e-5
-          activation_weight_decay: 0.1  # released code: as of all else
+          activation_weight_decay: 0.1  # released code: the same as for the other weights
           activation_lr: 5e-4     # paper
           patience: 3             # our choice
           precision: fp32         # paper
@@ -38,7 +38,7 @@ experiments:
           epochs: 3              # ../paper: 10
           lr: 5e-4                # paper: 1e-4
           activation_weight_decay: 0.1
-          activation_lr: 5e-4     # paper: mostly
+          activation_lr: 5e-4     # paper, in most settings
           precision: fp32         # paper
           eps_before_bias_correction: true  # released code, with an eps of 1e-8
         transfer:

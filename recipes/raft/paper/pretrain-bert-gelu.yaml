@@ -1,4 +1,4 @@
-# The vanilla model that RAFT is compared to (its paper's FAFT): the same run with BERT's fixed activations.
+# RAFT's baseline, which the paper calls FAFT: the same run with BERT's fixed activations.
 extends: pretrain-bert-raf.yaml
 
 model:

@@ -2,15 +2,15 @@
 # "Released script" is the README of UKPLab/2022-RAFT, which differs from the paper in places.
 #
 # Where this departs from the paper or its code:
-# - fp16: bf16 where it is faster, fp32 elsewhere. Activations compute in fp32 either way.
-# - The released code starts RAFT's and the vanilla model's feed-forward inputs at different std (0.0073 and 0.0208).
-#   Here both start from the same weights, so that the pair differs in the activation alone; `--set
-#   model.ffn_in_std=as_released` starts all weights at the code's standard deviations.
+# - Instead of fp16, it uses bf16 where that is faster, and fp32 elsewhere. Activations always compute in fp32.
+# - The released code initialises the up projections with a std of 0.0073 in RAFT, and 0.0208 in its baseline.
+#   Here both models start from the same weights, so that they differ only in the activation.
+#   `--set model.ffn_in_std=as_released` initialises all weights with the code's standard deviations.
 # - The released code adds Adam's eps of 1e-8 before the bias correction. Here it is added after; with beta2 = 0.98 the
-#   two differ by less than 1 % of eps from step 200 on. `--set optimizer.eps_before_bias_correction=true` follows the code.
+#   two differ by less than 1% of eps from step 200 on. `--set optimizer.eps_before_bias_correction=true` follows the code.
 #
-# As in the paper, and not a matter of the recipe: documents are concatenated and cut into 126 tokens + [CLS] + [SEP],
-# 80/10/10 masks are drawn anew in every epoch, and there is no next-sentence prediction.
+# As in the paper, and not configurable: documents are concatenated and cut into 126 tokens + [CLS] + [SEP],
+# 80/10/10 masks are resampled in every epoch, and there is no next-sentence prediction.
 name: raft-bert-base
 seed: 0
 
@@ -25,9 +25,9 @@ model:
   ffn_in_std: matched          # released code differs: 0.0073 with RAF, 0.0208 with GELU (as_released)
   embedding_norm: true         # BERT; released code differs: false
   mask_fraction: 0.15          # paper
-  activation: {name: raf, degrees: [5, 4], init: gelu}  # paper: version A, ten coefficients a layer
+  activation: {name: raf, degrees: [5, 4], init: gelu}  # paper: version A, ten coefficients per layer
   activation_overrides:
-    - {slot: pooler, name: raf, degrees: [5, 4], init: gelu}  # paper; it learns in fine-tuning only
+    - {slot: pooler, name: raf, degrees: [5, 4], init: gelu}  # paper; it is trained only in fine-tuning
 
 corpus:
   source: hub

@@ -1,15 +1,15 @@
-# Can a verdict be trusted? Cases whose answer is known, in the decoder of `actbench try`:
+# Can a verdict be trusted? Controls with a known answer, in the GPT of `actbench try`:
 #   actbench study run controls-quiet --jobs 2
 # docs/results.md has a result. The seeds are those of transfer-quiet, with which it shares 30 runs.
 name: controls-quiet
-title: Do the short runs of try see through a disguise, and order known functions?
+title: Do the short runs of try recognise a rescaled activation, and rank known activations correctly?
 about: >-
-  Two controls. A function in disguise, c f(k x), must be neither better nor worse than the function itself once both are at
-  GELU's scale. And the twelve functions of Narang et al. 2021 (arXiv 2102.11972) should come out in the order that they have
-  in a T5 of 220 M parameters, though that was not trained with Muon.
+  Two controls. A rescaled copy of an activation, c f(k x), must be neither better nor worse than the original once both
+  are scale-matched to GELU. And the twelve activations of Narang et al. 2021 (arXiv 2102.11972) should rank as they do
+  in a T5 of 220 M parameters, although that model was not trained with Muon.
 baseline: gelu
 
-comparisons:                   # each disguise against its original; GELU's is compared with the baseline
+comparisons:                   # each rescaled copy against its original; GELU's copy is compared with the baseline
   - {activation: "Disguised (c=4.0, function=relu, k=4.0, matched scale)", against: relu (matched scale)}
   - {activation: "Disguised (c=4.0, function=silu, k=0.25, matched scale)", against: silu (matched scale)}
   - {activation: "DisguisedSwiGLU (c=0.25, k=0.25, matched scale)", against: swiglu (matched scale)}

@@ -1,15 +1,15 @@
-# Can a verdict be trusted? Cases whose answer is known, in femto/gpt:
+# Can a verdict be trusted? Controls with a known answer, in femto/gpt:
 #   actbench study run controls --jobs 2
 # controls-quiet supersedes it.
 name: controls
 title: Can a verdict of femto/gpt be trusted?
 about: >-
-  Three controls. A function in disguise, c f(k x), must be neither better nor worse than the function itself once both are at
-  GELU's scale. The identity and tanh must be worse than GELU, matched or not. And the twelve functions of Narang et al. 2021
-  (arXiv 2102.11972) should come out in the order that they have in a T5 of 220 M parameters.
+  Three controls. A rescaled copy of an activation, c f(k x), must be neither better nor worse than the original once
+  both are scale-matched to GELU. The identity and tanh must be worse than GELU at both scales. And the twelve
+  activations of Narang et al. 2021 (arXiv 2102.11972) should rank as they do in a T5 of 220 M parameters.
 baseline: gelu
 
-comparisons:                   # each disguise against its original; GELU's are compared with the baseline
+comparisons:                   # each rescaled copy against its original; GELU's copies are compared with the baseline
   - {activation: "Disguised (c=0.25, function=relu, k=0.25, matched scale)", against: relu (matched scale)}
   - {activation: "Disguised (c=4.0, function=relu, k=4.0, matched scale)", against: relu (matched scale)}
   - {activation: "Disguised (c=0.25, function=silu, k=4.0, matched scale)", against: silu (matched scale)}

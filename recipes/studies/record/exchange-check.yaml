@@ -1,12 +1,13 @@
-# exchange.yaml found RAF worth 1.118 times the tokens, and PolyNorm 1.129 times. So with 800 steps divided by that, each should
-# end where GELU does after 800:
+# exchange.yaml found RAF's gain equivalent to 1.118 times the training tokens, and PolyNorm's to 1.129 times. So after
+# 800 steps divided by that factor, each should reach the loss that GELU has after 800 steps:
 #   actbench study run exchange-check --jobs 2
 # The budgets differ, so the report lists the losses but pairs none. docs/results/ has their differences by seed.
 name: exchange-check
-title: Do RAF and PolyNorm equal GELU when they train for as much less as they are said to be worth?
+title: Do RAF and PolyNorm match GELU when their training is cut by their estimated gain in tokens?
 baseline: gelu
 
-# Stated before the runs: the figure is right if the interval of the difference to GELU, paired by seed, includes zero.
+# Stated before the runs: the estimate is right if the confidence interval of the difference from GELU, paired by seed,
+# includes zero.
 experiments:
   - recipe: ../../femto/gpt.yaml
     axes:

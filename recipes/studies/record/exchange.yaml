@@ -1,8 +1,8 @@
-# What are the gains of RAF and PolyNorm worth in tokens, in femto/gpt?
+# How many training tokens are the gains of RAF and PolyNorm equivalent to, in femto/gpt?
 #   actbench study run exchange --jobs 2
-# exchange-check.yaml then trains both for as many fewer steps as this study says. docs/results/ has the results.
+# exchange-check.yaml then shortens the training of both by that amount. docs/results/ has the results.
 name: exchange
-title: What are the gains of RAF and PolyNorm worth in tokens?
+title: How many training tokens are the gains of RAF and PolyNorm equivalent to?
 baseline: gelu
 exchange_rate: true
 

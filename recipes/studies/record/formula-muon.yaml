@@ -1,12 +1,12 @@
-# No candidate of the study `formula` was shown to beat SwiGLU with Muon. Is one that was learned with Muon?
+# No candidate of the study `formula` was shown to beat SwiGLU with Muon. Does a formula that was learned with Muon?
 #   actbench study run formula-muon --jobs 2 --set 'corpus={source: files, files: [books]}'
 # docs/results.md says how to get the books.
 name: formula-muon
 title: Does a formula that was learned with Muon beat ReLU² and SwiGLU?
 about: >-
-  Four formulas were fitted to what RAF learned with Muon, and trained with Muon on the built-in text, on the seeds 150 to 155.
-  The one with the lowest mean loss is tested here, on other text and twenty new seeds. Each function has its own best learning
-  rate, which a separate seed chooses.
+  Four formulas were fitted to the functions that RAF learned with Muon, and were trained with Muon on the built-in
+  corpus, on seeds 150 to 155. The formula with the lowest mean loss is tested here, on another corpus and twenty new
+  seeds. Each activation has its own learning rate, tuned on a separate seed.
 baseline: swiglu
 
 # Stated before the runs. The candidate meets the aim if it is better than ReLU² and than SwiGLU with both optimisers. It must

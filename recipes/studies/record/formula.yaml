@@ -1,17 +1,19 @@
-# Does a fixed formula keep the gain of a learned function? The formulas were fitted on the built-in text, and are tested on books:
+# Does a fixed formula keep the gain of a learned activation? The formulas were fitted on the built-in corpus, and are
+# tested on books:
 #   actbench study run formula --jobs 2 --set 'corpus={source: files, files: [books]}'
 # docs/results.md says how to get the books.
 name: formula
 title: Does a fixed formula keep the gain of a learned function?
 about: >-
-  Three fixed formulas that `actbench activations formula` wrote are trained beside ReLU² and SwiGLU, with AdamW and with Muon.
-  Two GELUs that learn very little show how much of the gain of RAF and PolyNorm needs their shapes. Each function has its own
-  best learning rate, which a separate seed chooses, and six paired seeds that no fit has seen.
+  Three fixed formulas from `actbench activations formula` are trained beside ReLU² and SwiGLU, with AdamW and with
+  Muon. Two variants of GELU with very few learnable parameters show how much of the gain of RAF and PolyNorm depends on
+  their shapes. Each activation has its own learning rate, tuned on a separate seed, and six paired seeds that were not
+  used for any fit.
 baseline: gelu
 
 # Stated before the runs. Of these three candidates, one meets the aim if it is better than ReLU² and than
 # SwiGLU with both optimisers. It must pass all four tests, so each is corrected only for the three candidates, by Holm's method.
-# The differences to GELU are one family for each optimiser. The report corrects for all of a model's tests, which is stricter.
+# The differences from GELU are one family for each optimiser. The report corrects for all of a model's tests, which is stricter.
 margin: 0.01
 comparisons:
   - {activation: raf_simple, against: relu2}

@@ -1,15 +1,15 @@
-# Five functions on the two rungs of `try --ladder` that a CPU can climb:
+# Five activations at the two model sizes of `try --ladder` that a CPU can train:
 #   actbench study run ladder-lasting --jobs 2
-# With --set optimizer.lr=2e-2, the second rung trains at the first one's rate, which is twice its own.
+# With --set optimizer.lr=2e-2, the larger model trains at the smaller model's learning rate, which is twice its own.
 name: ladder-lasting
-title: Which lasting differences hold from 0.16 to 0.43 M parameters?
+title: Which long-run differences hold from 0.16 to 0.43 M parameters?
 about: >-
-  GELU, ReLU², SwiGLU, RAF and PolyNorm are trained as written, with Muon, on 17 tokens a parameter. The first rung's runs
-  are those of the study transfer-lasting.
+  GELU, ReLU², SwiGLU, RAF and PolyNorm are trained unscaled, with Muon, on 17 tokens per parameter. The smaller model's
+  runs are shared with the study transfer-lasting.
 baseline: gelu
 
-# Stated before the runs. On each rung, six tests are corrected together: four against GELU, and the two below. Whether a
-# difference to GELU changes between the rungs is paired by seed, and corrected for the four functions.
+# Stated before the runs. At each size, six tests are corrected together: four against GELU, and the two below. Whether
+# a difference from GELU changes between the sizes is tested paired by seed, and corrected for the four activations.
 margin: 0.005
 comparisons:
   - {activation: raf, against: swiglu}

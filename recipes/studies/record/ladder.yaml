@@ -1,15 +1,15 @@
-# How does a head start change with size? Six functions on the three short rungs that a CPU can climb:
+# How does an early gain change with model size? Short runs of six activations, at the three sizes that a CPU can train:
 #   actbench study run ladder --jobs 2 --set 'corpus={source: files, files: [books]}'
 name: ladder
 title: Which differences hold from 0.16 to 0.92 M parameters?
 about: >-
-  GELU, ReLU², SwiGLU, RAF, PolyNorm and a quadratic that was fitted to a learned RAF are trained with Muon, as they are written.
-  All share a rung's learning rate. No seed was used to choose a recipe or the quadratic.
+  GELU, ReLU², SwiGLU, RAF, PolyNorm and a quadratic fitted to a learned RAF are trained unscaled, with Muon. At each
+  model size, all activations share one learning rate. None of the seeds was used to choose a recipe or the quadratic.
 baseline: gelu
 
-# Stated before the runs. On each rung, eight tests are corrected together: five against GELU, and the three below. Whether a
-# difference to GELU changes from the first rung to the third is paired by seed, and corrected for the five functions.
-# The aim is that every interval is within ±0.01 of its mean.
+# Stated before the runs. At each size, eight tests are corrected together: five against GELU, and the three below.
+# Whether a difference from GELU changes from the first size to the third is tested paired by seed, and corrected for
+# the five activations. The aim is that every confidence interval is within ±0.01 of its mean.
 margin: 0.01
 comparisons:
   - {activation: raf, against: swiglu}

@@ -1,10 +1,10 @@
-# Whether the differences of league-long.yaml hold with six layers and sequences of 256 tokens, on the same text:
+# Do the differences of league-long.yaml hold with six layers and sequences of 256 tokens, on the same corpus?
 #   actbench study run league-deep --jobs 2 --set 'corpus={source: files, files: [books]}'
 name: league-deep
-title: Do the league's differences hold with six layers and sequences of 256?
+title: Do the ranking's differences hold with six layers and sequences of 256?
 about: >-
-  The league's decoder is trained with six layers instead of two, and on sequences of 256 tokens instead of 16. The functions
-  are compared as written. Each has its own best learning rate, which a separate seed chooses, and six new paired seeds.
+  The GPT of league-long is trained with six layers instead of two, and on sequences of 256 tokens instead of 16. The
+  activations are unscaled. Each has its own learning rate, tuned on a separate seed, and six new paired seeds.
 baseline: gelu
 
 # Stated before the runs. A difference needs p below 0.05 after Holm's correction for four tests: three functions against GELU,

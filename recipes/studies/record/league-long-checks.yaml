@@ -1,17 +1,17 @@
-# Whether the differences of league-long.yaml hold at twice the width and with Muon, on the same text and as many tokens:
+# Do the differences of league-long.yaml hold at twice the width and with Muon, on the same corpus and token budget?
 #   actbench study run league-long-checks --jobs 2 --set 'corpus={source: files, files: [books]}'
 # --only gpt-long-128 or --only gpt-long-muon trains one of the two models.
 name: league-long-checks
-title: Do the league's differences hold at twice the width, and with Muon?
+title: Do the ranking's differences hold at twice the width, and with Muon?
 about: >-
-  The league's decoder is trained at twice the width, and with Muon, with the activations that papers recommend and the best
-  other one. They are compared as written. Each has its own best learning rate, which a separate seed chooses, and six paired
-  seeds that the league does not use.
+  The GPT of league-long is trained at twice the width, and separately with Muon. The activations are those that papers
+  recommend, and the best of the others, all unscaled. Each has its own learning rate, tuned on a separate seed, and six
+  paired seeds that league-long does not use.
 baseline: gelu
 
-# Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of nine tests for each model:
-# the three below, and six functions against GELU. The sixth is whichever other function has the lowest mean loss as written in
-# league-long: polycom.
+# Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of nine comparisons
+# for each model: the three below, and six activations against GELU. The sixth is whichever other activation has the
+# lowest unscaled mean loss in league-long: polycom.
 margin: 0.01
 comparisons:
   - {activation: poly_norm, against: swiglu}

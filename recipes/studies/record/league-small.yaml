@@ -1,12 +1,13 @@
-# league.yaml's question at GPT-2 small's size, for GELU and the five of the papers' claims: 54 runs of some hours each on a GPU.
+# The ranking of league.yaml at GPT-2 small's size, for GELU and the five activations in the papers' claims: 54 runs of
+# some hours each on a GPU.
 #   actbench study run league-small --launcher slurm --launcher-set partition=gpu --launcher-set gpus_per_node=1
-# --set budget.tokens=200_000_000 makes them shorter. Without --set corpus the text is Wikipedia, from the hub.
-# We have never run this study at its full size, and have no results of it.
+# --set budget.tokens=200_000_000 makes them shorter. Without --set corpus it trains on Wikipedia, from the hub.
+# We have never run this study at its full size, and have no results for it.
 extends: league.yaml
 name: league-small
 title: Which activation should I use, at GPT-2 small's size?
 about: >-
-  Six activations in a decoder of GPT-2 small's size, each at the learning rate that suits it best, six paired seeds.
+  Six activations in a GPT of GPT-2 small's size, each at its own best learning rate, on six paired seeds.
 
 experiments:
   - recipe: ../../small/gpt.yaml

@@ -1,21 +1,21 @@
-# Superseded by league-long.yaml. 27 of the built-in activations, each at its own best learning rate, on real text:
+# Superseded by league-long.yaml. Ranks 27 built-in activations, each at its own best learning rate, on a real corpus:
 #   actbench study run league --jobs 2 --set corpus.source=files --set 'corpus.files=[texts/*.txt]'
 # or --set 'corpus={source: hub, dataset: Salesforce/wikitext, subset: wikitext-103-raw-v1, max_tokens: 20_000_000}'
-# Without --set the text is the built-in one. The runs are short and the functions are as written, so much of a difference here is
-# scale. league-long.yaml accounts for that.
+# Without --set, the built-in corpus is used. The runs are short and the activations are unscaled, so much of a difference
+# here comes from scale. league-long.yaml accounts for that.
 name: league
-title: Which activation has the lowest loss in a short run, as it is written?
+title: Which unscaled activation has the lowest loss in a short run?
 about: >-
-  This study trains 27 activations in a small decoder and a small BERT, each at the learning rate that suits it best. The
-  models have the same number of parameters within 1 %. Runs with the same seed see the same batches and start from the same
-  weights, except in feed-forward blocks of another width, as those of gated activations are.
+  This study trains 27 activations in a small GPT and a small BERT, each at its own best learning rate. The models have
+  the same number of parameters to within 1%. Runs with the same seed see the same batches and start from the same
+  weights, except in feed-forward blocks of a different width, as with gated activations.
 baseline: gelu
 
 # What counts as a difference, stated before the runs: six pairs, and p below 0.05 after correction for all comparisons here.
 claim:                         # RAFT
   text: RAF reaches a lower validation loss than GELU.
   activation: raf
-comparisons:                   # PolyCom has the first two below SwiGLU, Primer (So et al. 2021) the third level with it or better
+comparisons:                   # PolyCom reports that the first two beat SwiGLU; Primer (So et al. 2021), that the third matches or beats it
   - {activation: poly_norm, against: swiglu}
   - {activation: poly_relu, against: swiglu}
   - {activation: relu2, against: swiglu}

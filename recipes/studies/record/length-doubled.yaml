@@ -1,15 +1,16 @@
-# Has the order of five functions settled after the long runs of `actbench try`?
+# Has the ranking of five activations settled after the long runs of `actbench try`?
 #   actbench study run length-doubled --jobs 2
 name: length-doubled
-title: Has the order settled after 2,800 steps?
+title: Has the ranking settled after 2,800 steps?
 about: >-
-  Five functions train for 2,800 steps, as in the study transfer-lasting, and for twice as many. The longer runs make 1.6
-  passes over the built-in text.
+  Five activations train for 2,800 steps, as in the study transfer-lasting, and for twice as many. The longer runs train
+  for 1.6 epochs over the built-in corpus.
 baseline: gelu
 margin: 0.005
 
-# Stated before the runs. The order has settled if none of the ten pairs is better at one length and worse at the other, each
-# tested alone. How each difference to GELU changes is paired by seed, and corrected for the four functions.
+# Stated before the runs. The ranking has settled if none of the ten comparisons, each tested separately, is better at
+# one length and worse at the other. The change in each difference from GELU is tested paired by seed, and corrected for
+# the four activations.
 experiments:
   - recipe: ../../femto/gpt-lasting.yaml
     axes:

@@ -1,11 +1,11 @@
-# PolyCom's ablations (Zhuo et al. 2025, arXiv 2411.03884) at nano scale, three seeds each; the paper: one.
+# PolyCom's ablations (Zhuo et al. 2025, arXiv 2411.03884) at nano scale, with three seeds each; the paper has one.
 name: polycom-ablations
 title: PolyCom's ablations at nano scale
 about: >-
-  PolyReLU and PolyNorm of order 2, 3 and 4; compositions of type I, powers of a function, and of type II, a function of
-  powers; other inner functions; the L2 norm in the place of the root mean square; and coefficients that stay as they
-  start. Three seeds each, on built-in text.
-baseline: poly_norm            # of order 3, with the root mean square, learned
+  The study varies the order of PolyReLU and PolyNorm (2, 3 and 4), the type of composition (type I takes powers of a
+  function, type II a function of powers) and the inner function. It also replaces the root mean square with the L2
+  norm, and freezes the coefficients. Each variant has three seeds, on the built-in corpus.
+baseline: poly_norm            # order 3, with the root mean square and trainable coefficients
 
 experiments:
   - recipe: ../../polycom/dense-nano-short.yaml
@@ -15,24 +15,24 @@ experiments:
         - {name: poly_norm, order: 2}
         - {name: poly_norm, order: 4}
         - {name: poly_norm, norm: l2}              # the paper's Eq. 3
-        - {name: polycom, kind: 1, inner: norm}    # type I of what poly_norm is type II of
+        - {name: polycom, kind: 1, inner: norm}    # type I counterpart of poly_norm, which is type II
         - {name: poly_relu}
         - {name: poly_relu, order: 2}
         - {name: poly_relu, order: 4}
-        - {name: polycom, kind: 2, inner: relu}    # type II of what poly_relu is type I of
+        - {name: polycom, kind: 2, inner: relu}    # type II counterpart of poly_relu, which is type I
         - {name: polycom, kind: 2, inner: sigmoid}
         - {name: polycom, kind: 2, inner: silu}
         - {name: poly_prelu}
         - {name: poly_relu_norm}
       seed: [0, 1, 2]
 
-  - recipe: ../../polycom/dense-nano-short.yaml       # fixed coefficients
+  - recipe: ../../polycom/dense-nano-short.yaml       # frozen coefficients
     axes:
       model.activation.name: [poly_norm, poly_relu]
       optimizer.activation.frozen: [true]
       seed: [0, 1, 2]
 
-  - recipe: ../../polycom/moe-nano-short.yaml         # one set of coefficients a layer, or one an expert
+  - recipe: ../../polycom/moe-nano-short.yaml         # one set of coefficients per layer, or per expert
     axes:
       model.activation.name: [poly_norm]
       model.moe.activation_sharing: [layer, expert]

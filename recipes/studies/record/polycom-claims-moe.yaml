@@ -1,11 +1,12 @@
-# PolyCom's claim on mixtures of experts, in one for two CPU cores:
+# PolyCom's claim on mixtures of experts, in a model for two CPU cores:
 #   actbench study run polycom-claims-moe --jobs 2 --set 'corpus={source: files, files: [books]}'
 # docs/results/tests.csv has the result.
 name: polycom-claims-moe
 title: Does PolyNorm beat SwiGLU in a small mixture of experts?
 about: >-
-  Mixtures of eight experts, two for each token, are trained with AdamW, from actbench's quieter start. As in the paper, both
-  functions share one learning rate. It is the one that suited SwiGLU, on another seed.
+  Mixtures of eight experts, with two active per token, are trained with AdamW. They have zero-init output projections
+  and a recency bias, which are actbench's choices. As in the paper, both activations share one learning rate. It was
+  tuned for SwiGLU, on another seed.
 baseline: swiglu
 
 claim:                         # stated before the runs; the paper trains no mixture with PolyReLU

@@ -1,30 +1,32 @@
-# PolyCom's claims on dense models, in a decoder for two CPU cores:
+# PolyCom's claims on dense models, in a GPT for two CPU cores:
 #   actbench study run polycom-claims --jobs 2 --set 'corpus={source: files, files: [books]}' --data zero-shot=eval
 # docs/results/tests.csv has the results.
 name: polycom-claims
-title: Do PolyCom's claims hold in a small dense decoder?
+title: Do PolyCom's claims hold in a small dense GPT?
 about: >-
-  Decoders of 0.43 M parameters are trained with AdamW, from actbench's quieter start. As in the paper, all functions share one
-  learning rate. It is the one that suited SwiGLU, on another seed. ARC-Easy is the one zero-shot task that passed the
-  check of the study polycom-instruments, and only just.
+  GPTs of 0.43 M parameters are trained with AdamW. They have zero-init output projections and a recency bias, which are
+  actbench's choices. As in the paper, all activations share one learning rate. It was tuned for SwiGLU, on another
+  seed. ARC-Easy is the only zero-shot task that passed the check of the study polycom-instruments, and only narrowly.
 baseline: swiglu
 comparisons:
   - {activation: poly_relu, against: poly_relu (order=2)}
   - {activation: poly_relu, against: poly_relu (order=4)}
 
-claims:                        # stated before the runs; each is tested alone
+claims:                        # stated before the runs; each is tested separately
   - {text: PolyNorm reaches a lower loss than SwiGLU., activation: poly_norm}
   - {text: PolyReLU reaches a lower loss than SwiGLU., activation: poly_relu}
-  - {text: PolyNorm scores higher than SwiGLU on ARC-Easy., activation: poly_norm, task: arc_easy}  # before any was scored
+  - {text: PolyNorm scores higher than SwiGLU on ARC-Easy., activation: poly_norm, task: arc_easy}  # stated before any model was scored
   - {text: PolyReLU of order 3 reaches a lower loss than of order 2., activation: poly_relu, against: poly_relu (order=2)}
-  # Order 3 is enough if order 4 is level with it or worse. Stating a claim gives this pair a test of its own.
+  # Order 3 is enough if order 4 is equivalent or worse. Stating a claim gives this comparison its own test.
   - {text: PolyReLU of order 3 reaches a lower loss than of order 4., activation: poly_relu, against: poly_relu (order=4)}
 
-# Three more tests, stated before the runs too. Each is paired by seed, and tested alone.
-# 1. SwiGLU needs more tokens than PolyNorm for the same loss: the interval of PolyNorm's worth is above 1.
-# 2. PolyNorm's weights have a higher effective rank than SwiGLU's. The two have other shapes, so a rank counts as a share of
-#    that of a random matrix of its shape. A run's value is the mean over the up and down matrices of all layers.
-# 3. The error of a fit falls faster with PolyReLU than with ReLU. A seed's value is its mean slope over the three targets.
+# Three more tests, also stated before the runs. Each is paired by seed, and tested separately.
+# 1. SwiGLU needs more tokens than PolyNorm for the same loss: the confidence interval of that ratio is above 1.
+# 2. PolyNorm's weights have a higher effective rank than SwiGLU's. Their matrices differ in shape, so each rank is
+#    taken as a fraction of the rank of a random matrix of the same shape. A run's value is the mean over the up and
+#    down projections of all layers.
+# 3. The approximation error falls faster with PolyReLU than with ReLU. A seed's value is its mean slope over the three
+#    targets.
 exchange_rate: true
 approximation:
   targets: [sine, runge, ripple]  # not the polynomials, which PolyReLU fits exactly

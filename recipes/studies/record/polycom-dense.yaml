@@ -1,13 +1,13 @@
-# PolyCom's dense comparison (Zhuo et al. 2025, arXiv 2411.03884) at nano scale: decoders that differ in activation.
-# The paper: 1B parameters, one seed each; here the claim is put to six seeds.
-# We have never run this study at its full size, and have no results of it.
+# PolyCom's dense comparison (Zhuo et al. 2025, arXiv 2411.03884) at nano scale: GPTs that differ in activation.
+# The paper: 1B parameters, one seed each; here the claim is tested on six seeds.
+# We have never run this study at its full size, and have no results for it.
 name: polycom-dense
 title: PolyCom at nano scale, dense
 about: >-
-  LLaMA-style decoders with SwiGLU, GELU, ReLU, ReLU², PolyReLU and PolyNorm, matched in parameters, trained on built-in
-  text with six seeds each, and measured on all held-out documents.
+  LLaMA-style GPTs with SwiGLU, GELU, ReLU, ReLU², PolyReLU and PolyNorm are matched in parameters, trained on the
+  built-in corpus with six seeds each, and evaluated on all held-out documents.
 baseline: swiglu
-comparisons:                   # the polynomial beside what it is made of, and the best single function
+comparisons:                   # PolyReLU against the ReLU that it is built from, and PolyNorm against the best single function
   - {activation: poly_relu, against: relu}
   - {activation: poly_norm, against: gelu}
 

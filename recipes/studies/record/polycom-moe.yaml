@@ -1,11 +1,12 @@
 # PolyCom's mixture of experts (Zhuo et al. 2025, arXiv 2411.03884) at nano scale.
-# The paper: SwiGLU and PolyNorm in OLMoE-1B-7B, one seed each; here the claim is put to six seeds.
-# We have never run this study at its full size, and have no results of it.
+# The paper: SwiGLU and PolyNorm in OLMoE-1B-7B, one seed each; here the claim is tested on six seeds.
+# We have never run this study at its full size, and have no results for it.
 name: polycom-moe
 title: PolyCom at nano scale, mixture of experts
 about: >-
-  Mixtures of 16 experts, 4 for each token, with SwiGLU, GELU, ReLU, ReLU², PolyReLU and PolyNorm, matched in parameters,
-  trained on built-in text with six seeds each, and measured on all held-out documents.
+  Mixtures of 16 experts, with 4 active per token, are trained with SwiGLU, GELU, ReLU, ReLU², PolyReLU and PolyNorm.
+  They are matched in parameters, trained on the built-in corpus with six seeds each, and evaluated on all held-out
+  documents.
 baseline: swiglu
 
 claim:                         # the paper: a lower training loss than SwiGLU's

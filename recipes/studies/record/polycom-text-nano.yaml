@@ -1,12 +1,12 @@
-# polycom-text.yaml for two CPU cores: the same at nano size, two hours and more.
-# Run from the folder in which your data lies:
+# polycom-text.yaml for two CPU cores: the same study at nano size, in two hours or more.
+# Run it from the folder that holds your data:
 #   actbench study run polycom-text-nano --jobs 2 --data zero-shot=eval \
 #     --set corpus.source=files --set 'corpus.files=[texts/*.txt]' \
 #     --set 'validation.sets={news: [news.txt], fiction: [fiction/*.txt]}'
-# Without --set the text is the built-in corpus. eval/ holds the tasks' folders (docs/tasks.md).
+# Without --set, the built-in corpus is used. eval/ holds the tasks' folders (docs/tasks.md).
 extends: polycom-text.yaml
 name: polycom-text-nano
-title: PolyCom's activations on real text, at nano size
+title: PolyCom's activations on a real corpus, at nano size
 
 experiments:
   - recipe: ../../polycom/dense-nano.yaml
@@ -17,7 +17,7 @@ experiments:
       - eval: zero-shot
         tasks: [blimp, sciq, piqa]
         data: eval
-        limit: 200             # of a task, and of each of BLiMP's paradigms
+        limit: 200             # items per task, and per BLiMP paradigm
       - analyze: rank
       - analyze: similarity
   - recipe: ../../polycom/moe-nano.yaml

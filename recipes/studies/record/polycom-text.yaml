@@ -1,18 +1,19 @@
-# PolyCom's comparison, dense and sparse, on text of your own, with zero-shot tasks and a look into the models.
-# Run from the folder in which your data lies:
+# PolyCom's comparison, dense and sparse, on your own corpus, with zero-shot tasks and analyses of the models.
+# Run it from the folder that holds your data:
 #   actbench study run polycom-text --jobs 2 --data zero-shot=eval \
 #     --set corpus.source=files --set 'corpus.files=[texts/*.txt]' \
 #     --set 'validation.sets={news: [news.txt], fiction: [fiction/*.txt]}'
-# Without --set the text is the built-in corpus. eval/ holds the tasks' folders (docs/tasks.md).
+# Without --set, the built-in corpus is used. eval/ holds the tasks' folders (docs/tasks.md).
 name: polycom-text
-title: PolyCom's activations on real text
+title: PolyCom's activations on a real corpus
 about: >-
-  LLaMA-style decoders with SwiGLU, GELU, ReLU, ReLU², PolyReLU and PolyNorm, and mixtures of experts with SwiGLU and PolyNorm, matched
-  in parameters, trained from three seeds each on the same tokens, measured on named texts and on zero-shot tasks, and looked into.
-  Asked is whether PolyNorm reaches a lower validation loss than SwiGLU, as in the paper its training loss is lower; three seeds give an
-  order, and no verdict.
+  LLaMA-style GPTs with SwiGLU, GELU, ReLU, ReLU², PolyReLU and PolyNorm, and mixtures of experts with SwiGLU and
+  PolyNorm, are matched in parameters and trained on the same tokens, with three seeds each. They are evaluated on named
+  validation sets and zero-shot tasks, and their ranks and layer similarities are analysed. The question is whether
+  PolyNorm reaches a lower validation loss than SwiGLU; the paper reports a lower training loss. Three seeds give a
+  ranking, but no verdict.
 baseline: swiglu
-approximation:                 # the paper's theorems, made visible
+approximation:                 # illustrates the paper's approximation theorems
   targets: [square, sine, ripple]
   activations: [relu, gelu, poly_relu, poly_norm, raf]
 
@@ -25,7 +26,7 @@ experiments:
       - eval: zero-shot
         tasks: [blimp, sciq, piqa]
         data: eval
-        limit: 200             # of a task, and of each of BLiMP's paradigms
+        limit: 200             # items per task, and per BLiMP paradigm
       - analyze: rank
       - analyze: similarity
   - recipe: ../../polycom/moe-mini.yaml

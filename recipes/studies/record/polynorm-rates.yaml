@@ -3,11 +3,12 @@
 name: polynorm-rates
 title: Learning rates for SwiGLU and for PolyNorm
 about: >-
-  Each function trains at rates a factor of two apart, with each optimiser, at 60 tokens a parameter. The seed serves only to
-  choose rates. All runs have the second beta of 0.99, which lowered each of the four losses in polynorm-settings.
+  Each activation trains at learning rates a factor of two apart, with each optimiser, at 60 tokens per parameter. The
+  seed is used only for tuning. All runs have β₂ = 0.99, which lowered each of the four losses in polynorm-settings.
 baseline: swiglu
 
-# The middle rate is the best in all four grids. Half of it costs 0.008 to 0.013 nats, and twice it 0.001 to 0.006.
+# The middle learning rate is the best in all four grids. Halving it costs 0.008 to 0.013 nats, and doubling it 0.001 to
+# 0.006.
 # Five of our runs had AVX-512, and seven only AVX2.
 
 experiments:

@@ -4,12 +4,13 @@
 name: polynorm-settings
 title: Settings for SwiGLU and for PolyNorm
 about: >-
-  One setting at a time is changed, for each function and each optimiser, at 15 tokens a parameter. The seed serves only to
-  choose settings.
+  One setting at a time is changed, for each activation and each optimiser, at 15 tokens per parameter. The seed is used
+  only for tuning.
 baseline: swiglu
 
-# The second beta of 0.99 lowers all four losses, by 0.0004 to 0.003 nats, so both functions get it. Neither gets the
-# other two changes: they raise PolyNorm's loss, and lower SwiGLU's by 0.0006 at most, which one seed cannot tell from zero.
+# β₂ = 0.99 lowers all four losses, by 0.0004 to 0.003 nats, so both activations use it. Neither uses the other two
+# changes: they raise PolyNorm's loss, and lower SwiGLU's by at most 0.0006, which one seed cannot distinguish from
+# zero.
 
 experiments:
   - recipe: ../../polycom/dense-tuned.yaml

@@ -3,18 +3,19 @@
 name: polynorm-tuned
 title: PolyNorm against a tuned SwiGLU
 about: >-
-  A decoder of 0.43 M parameters trains on sequences of 128 tokens, with AdamW and with Muon, at 15 and at 60 tokens a
-  parameter. No text repeats. Each function has the settings that helped it in polynorm-settings, and its own rate: the vertex
-  of the parabola through its best three in polynorm-rates, at 60 tokens a parameter. Neither study had any of these six seeds.
+  A GPT of 0.43 M parameters trains on sequences of 128 tokens, with AdamW and with Muon, at 15 and at 60 tokens per
+  parameter. No training data repeats. Each activation has the settings that helped it in polynorm-settings, and its own
+  learning rate: the vertex of the parabola through its three best learning rates in polynorm-rates, at 60 tokens per
+  parameter. Neither study used any of these six seeds.
 baseline: swiglu
 
-claims:                        # stated before the runs; each is tested alone
+claims:                        # stated before the runs; each is tested separately
   - {text: "With AdamW, PolyNorm has the lower loss at 15 tokens a parameter", activation: poly_norm, model: adamw-15}
   - {text: "With AdamW, PolyNorm has the lower loss at 60 tokens a parameter", activation: poly_norm, model: adamw-60}
   - {text: "With Muon, PolyNorm has the lower loss at 15 tokens a parameter", activation: poly_norm, model: muon-15}
   - {text: "With Muon, PolyNorm has the lower loss at 60 tokens a parameter", activation: poly_norm, model: muon-60}
 
-experiments:                   # a grid of one value gives a function its own rate, and keeps the pairs
+experiments:                   # a one-value grid gives each activation its own learning rate, and keeps the runs paired
   - recipe: ../../polycom/dense-tuned.yaml
     axes:
       name: [adamw-15]

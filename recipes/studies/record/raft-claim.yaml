@@ -1,4 +1,4 @@
-# RAFT's claim in nano/bert, on seeds that raft-coefficients.yaml has not seen:
+# RAFT's claim in nano/bert, on seeds that raft-coefficients.yaml has not used:
 #   actbench study run raft-claim --jobs 2
 name: raft-claim
 title: Does RAF lower a small BERT's loss?

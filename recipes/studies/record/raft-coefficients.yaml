@@ -3,9 +3,10 @@
 name: raft-coefficients
 title: How should a small BERT train its rational functions?
 about: >-
-  The recipe trains RAF's coefficients at a constant rate, and clips their gradient together with that of the weights. One variant
-  lets the rate decay, one clips the two apart, and one starts to train the coefficients only after the loss has left its plateau.
-  In one they stay frozen, and the last starts as GELU on a wider range of inputs.
+  The recipe trains RAF's coefficients at a constant learning rate, and clips their gradient together with that of the
+  weights. The five variants are a decaying learning rate, separate gradient clipping, training the coefficients only
+  after the loss has left its plateau, frozen coefficients, and an initialisation that matches GELU on a wider range of
+  inputs.
 baseline: gelu
 
 experiments:
@@ -26,6 +27,6 @@ experiments:
 
   - recipe: ../../nano/bert.yaml
     axes:
-      model.activation:        # the paper's RAF is GELU only on [-3, 3]
+      model.activation:        # the paper's RAF matches GELU only on [-3, 3]
         - {name: raf, range: [-8, 8], outside: linear}
       seed: *seeds

@@ -4,7 +4,7 @@
 # The rule is the same: CoLA counts if pre-training gains at least 3 points. The pre-trained models are those of the study
 # raft-cola, and their scores were known when this file was written. The untrained models' scores were not.
 name: raft-cola-check
-title: Does CoLA tell a pre-trained BERT from an untrained one?
+title: Does CoLA distinguish a pre-trained BERT from an untrained one?
 about: >-
   Six BERTs of 0.76 M parameters with GELU are fine-tuned three times on all of CoLA, after pre-training and from their
   initial weights.
@@ -20,7 +20,7 @@ experiments:
         settings: {epochs: 3, lr: 5e-4, warmup_fraction: 0.1, precision: fp32}
 
   - recipe: ../../nano/bert-local.yaml
-    axes:                      # one step that changes nothing
+    axes:                      # an untrained model: one step at a negligible learning rate
       name: [bert-untrained]
       seed: *seeds
       budget.steps: [1]

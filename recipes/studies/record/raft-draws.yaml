@@ -1,24 +1,29 @@
-# Repeats the test of raft-tasks with 100 examples. There all pairs shared three draws; here each pair has five of its own.
+# Repeats the 100-example experiment of raft-tasks. There all pairs shared three random subsets of the training
+# examples; here each pair has five of its own.
 #   python -m actbench.data.books
 #   actbench study run raft-draws --jobs 2 --set 'corpus={source: files, files: [books]}' --data glue=GLUE
 #
-# Stated before the runs, and after the results of raft-tasks were known. No seed or draw of that study is used again.
-# The unit is the pre-training seed, whose five fine-tunings of a task are averaged. So the interval includes the draw of
-# the training examples; the development sets are fixed. We expect an interval of about ±0.5 points: in raft-tasks the
-# difference of one draw has an sd of about 1 point, the seed adds nothing to that, and here there are 30 draws.
+# Stated before the runs, and after the results of raft-tasks were known. No seed or subset of that study is used again.
+# The unit is the pre-training seed, whose five fine-tuning runs on a task are averaged. So the confidence interval
+# includes the variance between training subsets; the development sets are fixed. We expect an interval of about ±0.5
+# points: in raft-tasks the difference on one subset has an sd of about 1 point, the seed adds nothing to that, and here
+# there are 30 subsets.
 #
-# 1. RAF has a higher mean over all eight tasks than GELU. This is the only claim: a paired t-test with a 95 % interval.
+# 1. RAF has a higher mean over all eight tasks than GELU. This is the only claim: a paired t-test with a 95% confidence
+#    interval.
 # 2. The paper's +5.71 is ruled out at this size if that interval lies below it.
-# 3. Neither says anything of pre-training unless GELU's mean is at least 3 points above the untrained model's.
+# 3. Neither result says anything about pre-training unless GELU's mean is at least 3 points above the untrained
+#    model's.
 # 4. Single tasks and the loss are reported, and corrected together. No task is left out and no seed added afterwards.
-# 5. A failed run is retried. If it fails again, its pair is dropped: that draw of that task or, for a pre-training, the seed.
-#    Five seeds give no verdict.
+# 5. A failed run is retried. If it fails again, its pair is dropped: that subset of that task or, for a pre-training
+#    run, the seed. Five seeds give no verdict.
 name: raft-draws
-title: Does RAF help with 100 examples, whichever are drawn?
+title: Does RAF help with 100 examples, across random subsets of the training data?
 about: >-
-  A BERT of 0.56 M parameters is pre-trained on 15 tokens a parameter with GELU and with RAF. It is then fine-tuned five
-  times on 100 examples of each of RAFT's eight tasks. Each pair draws its own examples. An untrained model shows what
-  pre-training adds. The model's start, its pooling and the echo in its text are actbench's, and not RAFT's.
+  A BERT of 0.56 M parameters is pre-trained on 15 tokens per parameter with GELU and with RAF. It is then fine-tuned
+  five times on 100 examples of each of RAFT's eight tasks. Each pair has its own random subsets of the training
+  examples. An untrained model shows what pre-training adds. The model's initialisation, its pooling and the repeated
+  spans in its training sequences (`batch.echo`) are actbench's choices, and not RAFT's.
 baseline: gelu
 
 claim:
@@ -46,7 +51,7 @@ experiments:
         settings: {train_size: 100, precision: fp32}
 
   - recipe: ../../nano/bert-pairs-long.yaml
-    axes:                      # the control: one step that changes nothing
+    axes:                      # the untrained control: one step at a negligible learning rate
       name: [bert-untrained]
       seed: *seeds
       budget.steps: [1]

@@ -1,15 +1,16 @@
-# RAFT's claims in a nano BERT whose attention starts local, on real text and two of GLUE's tasks:
+# RAFT's claims in a nano BERT with local-attention init, on a real corpus and two GLUE tasks:
 #   actbench study run raft-local --jobs 2 --set 'corpus={source: files, files: [books]}' --data glue=GLUE
-# docs/results.md says how to get the books. Without --set the text is the built-in one; without --data GLUE is downloaded.
+# docs/results.md says how to get the books. Without --set, the built-in corpus is used.
+# Without --data, GLUE is downloaded.
 name: raft-local
-title: Does RAF help a BERT that has no plateau, in pre-training and on GLUE's tasks?
+title: Does RAF help a BERT without a loss plateau, in pre-training and on GLUE?
 about: >-
-  A BERT of 0.76 M parameters is pre-trained with GELU and with RAF, each at its own best learning rate, which a separate seed
-  chooses. Its attention starts local; that start is actbench's, and not RAFT's. Each model is then fine-tuned once on each task,
-  with thousands of examples: from RAFT's 100, a model this small learns nothing.
+  A BERT of 0.76 M parameters is pre-trained with GELU and with RAF, each at its own learning rate, tuned on a separate
+  seed. It uses local-attention init, which is actbench's choice and not RAFT's. Each model is then fine-tuned once on
+  each task, with thousands of examples, because a model this small learns nothing from RAFT's 100.
 baseline: gelu
 
-claims:                        # stated before the runs; each is tested alone
+claims:                        # stated before the runs; each is tested separately
   - {text: "RAFT: a BERT reaches a lower validation loss with RAF than with GELU.", activation: raf}
   - {text: "RAFT: it then scores higher on SST-2.", activation: raf, task: sst2}
   - {text: "RAFT: it then scores higher on QQP.", activation: raf, task: qqp}

@@ -1,17 +1,18 @@
-# Do many tokens a parameter rule out a head start?
+# Can an early gain still fade when the short runs already have many tokens per parameter?
 #   actbench study run raft-narrow --jobs 2
 name: raft-narrow
-title: Does RAF's gain in a narrow BERT last?
+title: Does RAF's gain in a narrow BERT persist?
 about: >-
-  The BERT of `make reproduce`, at half its width, is trained with GELU and with RAF for 1,300 steps and for four times as many:
-  30 and 120 tokens a parameter. All runs have a rate of 0.01, which was not tuned. The seeds are not those of the pilot.
+  The BERT of `make reproduce`, at half its width, is trained with GELU and with RAF for 1,300 steps and for four times
+  as many: 30 and 120 tokens per parameter. All runs have a learning rate of 0.01, which was not tuned. The seeds differ
+  from those of the pilot.
 baseline: gelu
 
-claims:                        # stated before the runs; each is tested alone
+claims:                        # stated before the runs; each is tested separately
   - {text: RAF beats GELU after 1300 steps., activation: raf, model: bert-narrow}
   - {text: RAF beats GELU after 5200 steps., activation: raf, model: bert-narrow-long}
 
-# One more test, stated before the runs too, and paired by seed: RAF's difference to GELU changes with the length.
+# One more test, also stated before the runs, and paired by seed: RAF's difference from GELU changes with training length.
 
 experiments:
   - recipe: ../../femto/bert-findings.yaml

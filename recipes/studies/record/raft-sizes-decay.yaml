@@ -8,7 +8,7 @@ about: >-
 baseline: raf
 
 # The constant learning rate is chosen, as in the paper. Its best loss is 0.007 nats lower in the smaller model, and 0.003
-# higher in the larger one. One seed cannot tell either difference from zero.
+# higher in the larger one. One seed cannot distinguish either difference from zero.
 
 experiments:
   - recipe: ../../nano/bert-sizes.yaml

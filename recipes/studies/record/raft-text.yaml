@@ -1,18 +1,21 @@
-# RAFT's low-data comparison on real text, GLUE and SQuAD: estimated at half an hour on an H200 with 16 cores, a week on two CPU cores.
-# Run from the folder in which your data lies:
+# RAFT's low-data comparison on a real corpus, GLUE and SQuAD. We estimate half an hour on an H200 with 16 cores, or a
+# week on two CPU cores.
+# Run it from the folder that holds your data:
 #   actbench study run raft-text --jobs 2 --data glue=GLUE --data squad=SQUAD \
 #     --set corpus.source=files --set 'corpus.files=[texts/*.txt]'
-# Without --set the text is the built-in corpus; without --data GLUE and SQuAD are downloaded.
-# Where it departs from RAFT: the model (raft/mini); ten times the weights' rate on GLUE and five times on SQuAD, which so small a model
-# needs; bf16; five fine-tuning seeds; WNLI; and one rate, 20 epochs and a patience of 10 for the parameter-efficient modes.
+# Without --set, the built-in corpus is used; without --data GLUE and SQuAD are downloaded.
+# Where it departs from RAFT: the model (raft/mini); ten times the weights' learning rate on GLUE and five times on
+# SQuAD, which so small a model needs; bf16; five fine-tuning seeds; WNLI; and one learning rate, 20 epochs and a
+# patience of 10 for the parameter-efficient modes.
 name: raft-text
-title: RAFT in low data, on real text
+title: Low-data RAFT on a real corpus
 about: >-
-  A small BERT with GELU and with learnable rational functions, pre-trained alike, then fine-tuned on GLUE's tasks with 100
-  examples and on SQuAD 1.1 with 100 and 300 questions, as RAFT does; with rational functions also while these stay fixed. Biases
-  alone are tuned of both, and biases with the functions. The epoch is chosen on examples of the training set; the development set
-  is scored once. The paper has one pre-training each; six pairs
-  are the fewest that can show anything, and three of them are fine-tuned.
+  Small BERTs with GELU and with learnable rational functions are pre-trained in the same way. As in RAFT, they are then
+  fine-tuned on GLUE with 100 examples and on SQuAD 1.1 with 100 and 300 questions. The rational functions are either
+  trained or frozen. Both models are also fine-tuned with only their biases trainable, and the RAF model with its biases
+  and rational functions. The best epoch is chosen on examples held out from the training set, and the development set
+  is scored once. The paper pre-trains each model once. Here there are six pairs, the fewest that can show a difference,
+  and three of them are fine-tuned.
 baseline: gelu
 
 claim:                         # stated before the runs
@@ -29,11 +32,11 @@ experiments:
         - activation: {name: raf, degrees: [5, 4], init: gelu}
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
     follow_ups:
-      - finetune: glue         # RAFT with its functions as pre-training left them
+      - finetune: glue         # RAFT with its rational functions frozen after pre-training
         seeds: [0, 1, 2, 3, 4]
         draws: shared          # as in the published runs
         settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
-      - finetune: glue         # biases and functions, at rates of their own; a grid of one, so that it may be set beside the others
+      - finetune: glue         # biases and rational functions; lr is a one-value grid, so that this mode is still compared with the others
         seeds: [0, 1, 2, 3, 4]
         draws: shared
         settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
@@ -85,7 +88,7 @@ experiments:
         settings: {tune: bitfit, train_size: 100, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
 
-  - recipe: ../../raft/mini/pretrain-bert-gelu.yaml   # more pairs for what is claimed
+  - recipe: ../../raft/mini/pretrain-bert-gelu.yaml   # three more pairs, for the claim on the loss
     axes:
       seed: [6, 7, 8]
       model:

@@ -1,12 +1,13 @@
 # RAFT's comparison (Fang et al. 2023, arXiv 2208.14111) at nano scale: BERT with GELU and with rational functions.
-# As released: pre-training does not clip, the coefficients have a constant rate and weight decay, and the pooler has a RAF too.
-# Where it departs: the sizes, text, rate and positions that raft/nano/pretrain-bert-raf.yaml lists; equal initial weights;
-# six pre-trainings each, not one; and a stand-in task in the place of GLUE.
+# As in the released code, pre-training does not clip gradients, the coefficients have weight decay and a constant
+# learning rate, and the pooler has a RAF too.
+# Where it departs: the sizes, corpus, learning rate and positions that raft/nano/pretrain-bert-raf.yaml lists; equal
+# initial weights; six pre-training seeds instead of one; and a synthetic task instead of GLUE.
 name: raft
 title: RAFT at nano scale
 about: >-
-  BERT with GELU and with learnable rational functions, pre-trained on built-in text with six seeds each, then fine-tuned
-  on a stand-in task with 100 examples, RAFT's low-data setting.
+  BERTs with GELU and with learnable rational functions are pre-trained on the built-in corpus with six seeds each. They
+  are then fine-tuned on a synthetic task with 100 examples, which is RAFT's low-data setting.
 baseline: gelu
 
 claim:                         # the paper: a lower validation perplexity than vanilla BERT's
@@ -18,13 +19,13 @@ experiments:
   - recipe: ../../raft/nano/pretrain-bert-gelu.yaml
     axes:
       seed: [0, 1, 2, 3, 4, 5]
-      model:                   # the pair: each as its own pretrain-bert-*.yaml has it
+      model:                   # the two models, as in pretrain-bert-gelu.yaml and pretrain-bert-raf.yaml
         - activation: {name: gelu}
         - activation: {name: raf, degrees: [5, 4], init: gelu}
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
     follow_ups:
       - finetune: probes       # the paper: GLUE, 100 examples, ten seeds
-        tasks: [probe_shuffle] # a stand-in task; models so small are at chance on the others
+        tasks: [probe_shuffle] # a synthetic task; models this small are at chance on the others
         seeds: [0, 1]
         draws: shared          # as in the published runs
         settings:
@@ -32,7 +33,7 @@ experiments:
           epochs: 20           # paper
           lr: 5e-4             # a nano model learns little at the paper's 5e-5
           activation_lr: 5e-3  # paper, for SST-2, STS-B and QNLI
-          activation_weight_decay: 0.1  # released code: as of all else
+          activation_weight_decay: 0.1  # released code: the same as for the other weights
           eps: 1e-6            # released code
           eps_before_bias_correction: true  # released code
           precision: fp32      # paper

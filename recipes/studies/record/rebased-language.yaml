@@ -1,12 +1,12 @@
-# What Based's and ReBased's attention cost in a language model, on the built-in text:
+# What Based's and ReBased's attention cost in a language model, on the built-in corpus:
 #   actbench study run rebased-language --jobs 2
 name: rebased-language
 title: Softmax, Based and ReBased in a small language model
 about: >-
-  Three small decoders with GELU differ in the function that turns scores into attention weights. Each is trained at its own best
-  learning rate, with six seeds.
+  Three small GPTs with GELU differ in the function that turns scores into attention weights. Each is trained at its own
+  best learning rate, with six seeds.
 baseline: gelu
-comparisons:                   # the paper has ReBased ahead
+comparisons:                   # the paper reports that ReBased is better
   - {activation: gelu (rebased attention), against: gelu (based attention)}
 
 experiments:

@@ -1,23 +1,24 @@
-# NOT the job of `make reproduce`, which is ../findings.yaml. This tests the papers' claims on the loss in short runs.
+# NOT the study of `make reproduce`, which is ../findings.yaml. This one tests the papers' claims on the loss in short
+# runs.
 name: reproduce
 title: The papers' claims in short runs
 note: This is not the job of `make reproduce`, which is the study findings. These runs are short, and show head starts.
 about: >-
-  Runs with the same seed start from the same weights and see the same batches: they differ in the activation alone. A very
-  small BERT is trained with GELU and RAF. A very small decoder is trained with GELU, RAF, PolyReLU, PolyNorm and SwiGLU, and a
-  mixture of experts with GELU, PolyNorm and SwiGLU. The BERT's attention starts local. In the mixture, attention prefers
-  recent tokens and the output matrices start at zero. Both starts are actbench's, and not the papers'. Each model has six
-  seeds, the fewest that can show a difference, and none of them was used to choose its recipe. One pair of BERTs is then
-  fine-tuned to tell whether the words of a passage are in their order; that shows how it is done, and gives no verdict.
-  We knew the decoder's two results against SwiGLU when we made them claims. Both keep their verdicts if they are corrected
-  together with its other comparisons.
-  The papers' models are about a thousand times as large or more, so a verdict here neither confirms nor refutes their results.
+  Runs with the same seed start from the same weights and see the same batches, so they differ only in the activation. A
+  very small BERT is trained with GELU and RAF. A very small GPT is trained with GELU, RAF, PolyReLU, PolyNorm and
+  SwiGLU, and a mixture of experts with GELU, PolyNorm and SwiGLU. The BERT uses local-attention init, and the mixture
+  of experts has zero-init output projections and a recency bias. Both initialisations are actbench's choices, and not
+  the papers'. Each model has six seeds, the fewest that can show a difference, and none of them was used to choose its
+  recipe. One pair of BERTs is then fine-tuned to detect whether the words of a passage are shuffled; that demonstrates
+  fine-tuning, and gives no verdict. We already knew the GPT's two results against SwiGLU when we stated them as claims.
+  Both keep their verdicts if they are corrected together with that model's other comparisons. The papers' models are
+  about a thousand times as large or more, so a verdict here neither confirms nor refutes their results.
 baseline: gelu
-comparisons:                   # PolyCom's own
+comparisons:                   # the comparisons that PolyCom makes
   - {activation: poly_norm, against: swiglu}
   - {activation: poly_relu, against: swiglu}
 
-# Each claim is of a lower validation loss, and is tested alone.
+# Each claim is about a lower validation loss, and is tested separately.
 claims:
   - {text: "RAF beats GELU in a tiny BERT (RAFT).", activation: raf, model: bert-femto-local}
   - {text: "PolyReLU beats GELU in a tiny decoder (PolyCom).", activation: poly_relu, model: gpt-femto}
@@ -38,7 +39,7 @@ experiments:                   # the cheapest model first, so that the first ver
       model.activation.name: [gelu, raf]
     follow_ups:
       - finetune: probes
-        tasks: [probe_shuffle] # a stand-in task; models so small are at chance on the others
+        tasks: [probe_shuffle] # a synthetic task; models this small are at chance on the others
         seeds: [0]
         settings:
           epochs: 3

@@ -1,10 +1,10 @@
-# Do the long runs of `actbench try` predict others' long trainings? 174 runs:
+# Do the long runs of `actbench try` predict published long runs? 174 runs:
 #   actbench study run transfer-lasting --jobs 2
 name: transfer-lasting
-title: Do the long runs of try predict others' long trainings?
+title: Do the long runs of try predict published long runs?
 about: >-
-  Every function of which we know a long published training is trained as written, and so are RAF, our quadratic and the
-  example of the README. No seed had a part in choosing the length.
+  Every activation for which we know a published long run is trained unscaled, and so are RAF, our quadratic and the
+  README's example. None of these seeds was used to choose the training length.
 baseline: relu2
 margin: 0.005
 comparisons:
@@ -12,16 +12,18 @@ comparisons:
   - {activation: poly_norm, against: swiglu}
   - {activation: xielu, against: swiglu}
 
-# Stated before the runs, which are made once.
-# 1. An error is the absolute difference between our mean and a published one, against that source's baseline. Its mean is
-#    given for each source, beside that of guessing no difference, and beside the mean disagreement of two sources on a pair.
-# 2. Each figure is also given for the functions alone that no pilot of the length has trained.
-# 3. Each function gets the verdict of `try FUNCTION --against relu2` as written: one test, with this margin.
-# The aims, against the source with 57 M parameters: a mean error of 0.005, and no "better" for a function that is 0.005 worse.
+# Stated before the runs, which are made only once.
+# 1. An error is the absolute difference between our mean and a published one, against that source's baseline. The mean
+#    error is given for each source, beside the error of guessing no difference, and beside the mean disagreement
+#    between two sources on the same comparison.
+# 2. Each figure is also given for only those activations that no pilot for the training length has used.
+# 3. Each activation gets the unscaled verdict of `try FUNCTION --against relu2`: one test, with this margin.
+# The aims, against the source with 57 M parameters: a mean error of 0.005, and no "better" for an activation that is
+# 0.005 worse.
 experiments:
   - recipe: ../../femto/gpt-lasting.yaml
     axes:
-      model.activation:        # first, so that each function is compiled once and finished whole
+      model.activation:        # the first axis, so that each activation is compiled once and all its seeds finish together
         - {name: relu2}
         - {name: gelu}
         - {name: swiglu}
@@ -36,7 +38,7 @@ experiments:
         - {name: leaky_relu2, slope: 0.5}
         - {name: "actbench.experiments.formulas:square"}
         - {name: "actbench.experiments.long_runs:x_gelu"}
-        # No pilot of the length has trained the rest.
+        # No pilot for the training length has used the activations below.
         - {name: geglu}
         - {name: leaky_relu}
         - {name: leaky_relu2, slope: 0.01}

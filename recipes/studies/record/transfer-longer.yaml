@@ -1,12 +1,13 @@
-# At 17 M parameters, x² leads ReLU² by 0.020 nats after 500 steps, and by only 0.005 after four times as many
-# (vukrosic/parameter-golf, commit aa2ecae). Does femto/gpt foresee that?
+# At 17 M parameters, x² beats ReLU² by 0.020 nats after 500 steps, and by only 0.005 after four times as many
+# (vukrosic/parameter-golf, commit aa2ecae). Does femto/gpt predict that?
 #   actbench study run transfer-longer --jobs 2
 name: transfer-longer
-title: Does longer training show that the early lead of x² fades?
+title: Does longer training show that the early gain of x² fades?
 baseline: relu2
 
-# Stated before the runs: the lead fades if the difference after 3,200 steps minus that after 800, paired by seed, is above
-# zero by a two-sided t-test at 5 %. Each length has a whole schedule of its own. The short runs are also in transfer.yaml.
+# Stated before the runs: the gain fades if the difference after 3,200 steps minus that after 800, paired by seed, is
+# above zero by a two-sided t-test at 5%. Each length has its own complete learning-rate schedule. The short runs are
+# shared with transfer.yaml.
 experiments:
   - recipe: ../../femto/gpt.yaml
     axes:

@@ -1,21 +1,22 @@
-# Does the decoder of `actbench try` predict what others measured at 17 M parameters? 210 runs:
+# Does the GPT of `actbench try` predict what others measured at 17 M parameters? 210 runs:
 #   actbench study run transfer-quiet --jobs 2
 # docs/results/record/published-17M.csv has the published differences, and their source.
 extends: transfer.yaml
 name: transfer-quiet
-title: Does the first look of try predict short runs at 17 M parameters?
+title: Do the short runs of try predict short runs at 17 M parameters?
 about: >-
-  All 34 formulas that we took from vukrosic/parameter-golf (commit aa2ecae) are trained as written in the decoder of
+  All 34 formulas that we took from vukrosic/parameter-golf (commit aa2ecae) are trained unscaled in the GPT of
   `actbench try`, and are compared with ReLU².
 
-# Stated before the runs, which are made once. docs/results/record/published-17M.csv names the 17 formulas that could be used to
-# choose the decoder. It is judged on the other 17, and each figure is also given for all 34.
-# 1. Each formula gets the verdict of `try FORMULA --against relu2` as written: one test, with a margin of 0.01.
-# 2. A gain or a loss is a published difference of 0.01 or more. It is found if the verdict is better or worse accordingly.
-# 3. A false alarm is any other verdict of better or worse.
-# 4. The error is the absolute difference between our mean and the published one. The sd is the root of the mean variance
-#    of the paired differences.
-# The aims: an sd of 0.005, a median error of 0.008, six of all eight gains, and at most two false alarms.
+# Stated before the runs, which are made only once. docs/results/record/published-17M.csv names the 17 formulas that
+# were available for choosing the GPT. The GPT is judged on the other 17, and each figure is also given for all 34.
+# 1. Each formula gets the unscaled verdict of `try FORMULA --against relu2`: one test, with a margin of 0.01.
+# 2. A published difference of 0.01 or more is a gain or a deficit. It is detected if the verdict is better or worse
+#    accordingly.
+# 3. Any other verdict of better or worse is a false alarm.
+# 4. The error is the absolute difference between our mean and the published one. The sd is the square root of the mean
+#    variance of the paired differences.
+# The aims: an sd of 0.005, a median error of 0.008, six of the eight gains detected, and at most two false alarms.
 experiments:
   - recipe: ../../femto/gpt-quiet.yaml
     axes:

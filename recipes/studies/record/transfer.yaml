@@ -4,14 +4,14 @@
 name: transfer
 title: Does femto/gpt predict short runs at 17 M parameters?
 about: >-
-  All 34 formulas that we took from vukrosic/parameter-golf (commit aa2ecae) are trained as written in
-  femto/gpt, whose recipe is not changed, and are compared with ReLU².
+  All 34 formulas that we took from vukrosic/parameter-golf (commit aa2ecae) are trained unscaled in femto/gpt, with its
+  recipe unchanged, and are compared with ReLU².
 baseline: relu2
 
-# The rule of counting, stated before the runs:
-# 1. A formula counts for the signs if its published difference to ReLU² after 500 steps is at least 0.01 nats, which is
-#    twice the noise there. That makes 15. It agrees if the mean of our six paired differences has the same sign,
-#    whether or not that mean is significant.
+# How agreement is counted, stated before the runs:
+# 1. A formula counts in the comparison of signs if its published difference from ReLU² after 500 steps is at least
+#    0.01 nats, which is twice the noise there. That leaves 15 formulas. A formula agrees if the mean of our six paired
+#    differences has the same sign, whether or not that mean is significant.
 # 2. Spearman's rank correlation is taken over all 34.
 # 3. A formula with a diverged run counts as worse than ReLU², and is ranked last.
 # Thirteen of the 15 were trained in a pilot with two other seeds, which changed nothing in the recipe.
