@@ -37,7 +37,7 @@ def _ladder() -> str:
         disk = RUNS_OF_RUNG * footprint.STORED_BYTES * counts["parameters"] + ladder.packing_bytes(recipe, fetched)
         memory, hours, download = "for a CPU", "", "none"
         if rung > ladder.CPU_RUNGS:
-            needs = [footprint.memory_bytes(recipe, "bf16", pieces) for pieces in footprint.possible_pieces(recipe)]
+            needs = [footprint.memory_bytes(recipe, "bf16", pieces) for pieces in footprint.possible_oom_splits(recipe)]
             memory = f"{max(need for need in needs if need <= MODEST_BYTES) / 2**30:.1f} GiB"
             hours = f"{RUNS_OF_RUNG * counts['flops'] / (UTILISATION * MODEST_TFLOPS * 1e12) / 3600:.0f}"
             download = f"{ladder.text_bytes(recipe, fetched) / 1e9:.1f} GB"

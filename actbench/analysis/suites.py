@@ -25,7 +25,7 @@ TITLES = {
     PROBES: "stand-in tasks",
     ZERO_SHOT: "zero-shot tasks",
     OWN: "your own tasks",
-    TEXTS: "other texts",
+    TEXTS: "other corpora",
     "squad": "SQuAD",
     "squad_v2": "SQuAD 2.0",
 }

@@ -364,7 +364,7 @@ def _print_scores(
     rows = []
     for data in tasks:
         task, choice = data.task, choices.get(data.task.name)
-        name = f"{task.name} (synthetic)" if task.stand_in else task.name
+        name = f"{task.name} (stand-in)" if task.stand_in else task.name
         chosen = [str(choice.points), choice.chosen.words] if choice else []
         for evaluation_set in data.evaluation:  # MNLI has two sets, of which one may be absent
             for metric in dict.fromkeys([*task.metrics, task.headline]):
@@ -378,7 +378,7 @@ def _print_scores(
     print_rows(heads, [[readable("score", cell) for cell in [*row, *[None] * (len(heads) - len(row))]] for row in rows])
     if over_tasks:
         remarks = dict.fromkeys(over_tasks["subsets"], " (a subset of the published set)")
-        remarks |= dict.fromkeys(over_tasks["stand_ins"], " (synthetic)")
+        remarks |= dict.fromkeys(over_tasks["stand_ins"], " (stand-in)")
         names = [f"{name}{remarks.get(name, '')}" for name in over_tasks["tasks"]]
         print(f"The mean is over {', '.join(names)}. {how_counted(over_tasks['evaluation_sets'])}")
     elif subsets := [data.task.name for data in tasks if data.facts.get("subset")]:

@@ -71,21 +71,21 @@ class RunWriter:
         """Appends one row to metrics.jsonl in a single write."""
         append(self.metrics_path, json.dumps(row, allow_nan=False) + "\n")
 
-    def seal(self) -> dict[str, tuple[int, str]]:
+    def file_hashes(self) -> dict[str, tuple[int, str]]:
         """The size and sha256 of each file needed to resume, to be stored with the checkpoint."""
         self._flush_metrics()
-        seal = {}
+        hashes = {}
         for pattern in SEALED:
             for path in self.folder.glob(pattern):
                 if path.is_file():
-                    seal[path.relative_to(self.folder).as_posix()] = _size_and_hash(path.read_bytes())
-        return seal
+                    hashes[path.relative_to(self.folder).as_posix()] = _size_and_hash(path.read_bytes())
+        return hashes
 
-    def check_seal(self, seal: Mapping[str, tuple[int, str]]) -> None:
-        """Raises BadInput naming the files that changed since `seal` was made; metrics.jsonl may have grown."""
+    def check_hashes(self, hashes: Mapping[str, tuple[int, str]]) -> None:
+        """Raises BadInput naming the files that changed since `hashes` were taken; metrics.jsonl may have grown."""
         problems = []
         in_manifest = Run(self.folder).file_hashes
-        for name, (size, digest) in seal.items():
+        for name, (size, digest) in hashes.items():
             if name in RECORDS and name in in_manifest:  # an export rewrites their paths, and the manifest with them
                 continue
             path = self.folder / name
@@ -97,14 +97,14 @@ class RunWriter:
         if problems:
             raise BadInput(problems)
 
-    def keep_metrics_until(self, step: int, seal: Mapping[str, tuple[int, str]] | None = None) -> None:
+    def keep_metrics_until(self, step: int, hashes: Mapping[str, tuple[int, str]] | None = None) -> None:
         """Drops the rows that a resumed run will write again: those after `step`, and an incomplete last line.
 
-        If the checkpoint's `seal` is given, truncates the file to the size recorded there. That also drops anything
+        If the checkpoint's `hashes` are given, truncates the file to the size recorded there. That also drops anything
         that a power cut has corrupted.
         """
-        if seal is not None:
-            size, _ = seal[self.metrics_path.name]
+        if hashes is not None:
+            size, _ = hashes[self.metrics_path.name]
             os.truncate(self.metrics_path, size)
         else:
             rows = [json.dumps(row) + "\n" for row in read_rows(self.metrics_path) if row["step"] <= step]

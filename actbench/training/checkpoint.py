@@ -55,7 +55,7 @@ def _first_not_finite(model: nn.Module) -> str | None:
 
 def write(state: State, writer: RunWriter, unhashed: Collection[str] = ()) -> None:
     """Writes the checkpoint with the hashes of the run's other files, except the files named in `unhashed`."""
-    file_hashes = {name: size_and_hash for name, size_and_hash in writer.seal().items() if name not in unhashed}
+    file_hashes = {name: size_and_hash for name, size_and_hash in writer.file_hashes().items() if name not in unhashed}
     writer.checkpoint.parent.mkdir(exist_ok=True)
     # Given an open file instead of a path, torch reports why a write failed.
     with replacing(writer.checkpoint) as temporary, temporary.open("wb") as file:
@@ -160,7 +160,7 @@ def check(writer: RunWriter, hardware: Hardware) -> None:
     state = read(writer)
     run = Run(writer.folder)
     if state is not None and "seal" in state:
-        writer.check_seal(state["seal"])
+        writer.check_hashes(state["seal"])
     before = SINGLE | run.info["hardware"]
     now = SINGLE | hardware.facts()
     for key in ("device", "precision", "compiled", *SINGLE):

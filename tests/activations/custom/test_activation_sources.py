@@ -169,9 +169,9 @@ def test_kept_files_are_verified_archived_and_not_run_without_trust(project, tin
     assert slope_of(theirs) == 2
     command("plot", "activations", theirs.folder, "-o", "curves.svg")
     (data,) = theirs.folder.glob("activation-*/two.json")
-    seal = RunWriter(theirs.folder).seal()
+    seal = RunWriter(theirs.folder).file_hashes()
     flip_a_bit(data)
-    assert "two.json: changed since the last checkpoint" in refusal(RunWriter(theirs.folder).check_seal, seal)
+    assert "two.json: changed since the last checkpoint" in refusal(RunWriter(theirs.folder).check_hashes, seal)
     assert "two.json: damaged" in refusal(load, theirs)
     data.unlink()
     assert "two.json: this file" in refusal(load, theirs)
