@@ -81,8 +81,12 @@ def test_a_users_file_and_the_sampled_inputs_reach_the_rebuilt_activation(tmp_pa
 
 def test_missing_or_unfitting_coefficients_are_refused(tmp_path):
     run, unfinished = fake_runs.pretrain(tmp_path, "raf"), fake_runs.pretrain(tmp_path, "gelu", finished=False)
-    for numerator in ([0.0] * 5, ["x"] * 6, [1e308] * 6):
-        assert "slot layers.0" in refusal(slot_curves, learned(run, numerator=numerator, denominator=[0.0] * 4))
+    for numerator, words in (
+        ([0.0] * 5, "slot layers.0"),
+        (["x"] * 6, "slot layers.0"),
+        ([1e308] * 6, "function of layers.0 is infinite"),
+    ):
+        assert words in refusal(slot_curves, learned(run, numerator=numerator, denominator=[0.0] * 4))
     assert "slot layers.0: coefficients" in refusal(slot_curves, learned(run, numerator=[0.0] * 6))
     assert f"{unfinished.id} recorded no activations" in refusal(slot_curves, unfinished)
     assert "logged no coefficients (its activations have none)" in refusal(trajectories, [unfinished])

@@ -173,7 +173,7 @@ def test_benchmarks_share_a_page_as_in_make_bench(tmp_path):
         ("tricks masked-only --models gpt", "applies only to bert"),
         ("peers -o a.mdd", "cannot write '.mdd' files"),
         ("peers -o no/a.md", "no such folder"),
-        ("peers glue-rte -o other.md", "has no place for the results"),
+        ("peers glue-rte -o other.md", "has no marked section for the results"),
     ],
 )
 def test_bad_input_is_refused_before_anything_is_measured(tmp_path, command, message):

@@ -63,7 +63,7 @@ def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_fil
     rows = list(csv.DictReader(table.read_text(encoding="utf-8").splitlines()))
     assert [(row["activation"], row["accuracy_percent.seeds"]) for row in rows] == [("softmax", "6"), ("rebased", "6")]
     report = (tmp_path / "runs" / "small" / "report.md").read_text(encoding="utf-8")
-    assert "| × softmax |" in report and "hundred million" not in report
+    assert "| × softmax |" in report and "at least 100 M" not in report
     run = "recall-nano-rebased-s0"
     assert "cannot read a text" in actbench("eval", "perplexity", run, check=2).stderr
     assert "no feed-forward blocks" in actbench("analyze", "rank", run, check=2).stderr
@@ -94,7 +94,7 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
         "relu (based attention)": "gelu (based attention)",
     }
     said = " ".join(caveats(runs, "gelu"))
-    assert "the attention of gelu (based attention) is compared with" in said
+    assert "the same attention as gelu (based attention) are compared with it" in said
     assert two_runs.side_by_side(runs[0], runs[1])["why"].endswith("differ in the attention alone")
     assert "the activation and the attention" in two_runs.side_by_side(runs[0], runs[3])["why"]
 
@@ -148,7 +148,7 @@ def test_a_bert_with_a_kernel_is_fine_tuned_but_not_exported(tiny_recipe, tmp_pa
         ("nano/gpt model.attention=rebased model.qk_norm=true", "has its own norm"),
         ("nano/gpt model.activation.name=rebased", "set model.attention to rebased"),
         ("rebased/recall-nano corpus.examples=3", "corpus.examples: 3 are too few"),
-        ("nano/bert corpus.source=recall corpus.pairs=4", "needs a decoder"),
+        ("nano/bert corpus.source=recall corpus.pairs=4", "needs a GPT"),
         ("rebased/recall-nano model.activation.name=raf", "activation: layout hybrid has no feed-forward"),
         ("rebased/recall-nano model.d_ff=64", "d_ff: layout hybrid has no feed-forward"),
         ("rebased/recall-nano optimizer.activation.lr=0.1", "layout hybrid has no feed-forward"),
@@ -157,7 +157,7 @@ def test_a_bert_with_a_kernel_is_fine_tuned_but_not_exported(tiny_recipe, tmp_pa
         ("rebased/recall-nano batch.separate_documents=true", "reads across documents"),
         ("rebased/recall-nano corpus.pairs=100", "batch.length of at least 400"),
         ("rebased/recall-nano corpus.pairs=1000 batch.length=4000", "vocab_size of at least 2002"),
-        ("rebased/recall-nano tokenizer.file=vocab.txt", "tokenizer.file is for a text"),
+        ("rebased/recall-nano tokenizer.file=vocab.txt", "tokenizer.file needs a text corpus"),
     ],
 )
 def test_a_setting_that_cannot_work_is_refused(arguments, message):

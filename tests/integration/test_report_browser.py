@@ -112,7 +112,7 @@ def test_it_opens_without_an_error_asks_for_nothing_and_shows_users_words_as_tex
 
 
 def test_tables_sort_by_value_in_both_directions_with_missing_values_last(page):
-    up, down = (sorted_by(page, "pretraining-differences", "Δ [95 %]") for _ in range(2))
+    up, down = (sorted_by(page, "pretraining-differences", "Δ (95% CI)") for _ in range(2))
     values = [float(text.split()[0].replace("−", "-")) for text in up]
     assert values == sorted(values) and min(values) < 0 < max(values) and down == up[::-1]
     up, down = (sorted_by(page, "main", "loss") for _ in range(2))

@@ -54,7 +54,7 @@ def test_show_prints_formula_curve_initial_values_options_and_source(monkeypatch
     for part in (r"\frac{u}{\sqrt{", "initially 0.5, 0.5", "order = 3 (integer from 1 to 16)", "2411.03884"):
         assert part in " ".join(text.split())
     details = " ".join(command("activations", "show", "glu").stdout.split())
-    assert "`inner` is its name" in details and "Raises" not in details
+    assert "`inner` is that activation's name" in details and "Raises" not in details
     shown = json.loads(command("activations", "show", "swiglu", "--json").stdout)
     assert shown["gated"] and shown["citation"] == "Shazeer 2020"
     assert shown["curve"]["y"][-1] == pytest.approx(4 / (1 + np.exp(-4)), abs=1e-5)

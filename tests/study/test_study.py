@@ -113,7 +113,7 @@ def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):
     assert not any(graph.next_tasks(node, retry=True) for node in graph.nodes)
     assert "1e+38: diverged" in outcome.report.read_text()
     assert [len(row["points"]) for row in rows(outcome, "Values of optimizer.lr")] == [3, 3]
-    assert [row["validation_loss"]["seeds"] for row in rows(outcome, "Pre-training: loss")] == [2, 2]
+    assert [row["validation_loss"]["seeds"] for row in rows(outcome, "Pre-training: validation loss")] == [2, 2]
 
 
 def test_a_trial_that_was_killed_is_not_taken_for_the_worst_point(study, launcher, no_report):

@@ -88,7 +88,7 @@ def check_meta_device():
 
 
 def check_bf16():
-    """The coefficients learn in fp32, unless they are sharded together with weights that learn in 16 bits."""
+    """The coefficients learn in fp32, unless they are sharded together with weights that trained in 16 bits."""
     original = block().bfloat16()
     actbench.swap(original, "poly_prelu", fit=False)  # five coefficients, so the shards are uneven
     together, apart, frozen, mixed = (copy.deepcopy(original) for _ in range(4))
@@ -98,7 +98,7 @@ def check_bf16():
     restored = actbench.restore(block().bfloat16(), original.state_dict())
     with warnings.catch_warnings(record=True) as said:
         in_bf16 = [sharded(together), sharded(restored)]
-    assert "learn in 16 bits" in str(said[0].message)
+    assert "trained in 16 bits" in str(said[0].message)
     in_fp32 = [sharded(apart), sharded(frozen), sharded(mixed.float(), mp_policy=MixedPrecisionPolicy(torch.bfloat16))]
 
     x = X.bfloat16() / 10

@@ -264,7 +264,7 @@ def test_bad_input_is_named_and_nothing_is_made(glue, tmp_path):
         ({"settings": ["learning_rate=1"]}, "unknown key"),
         ({"settings": ["logger=trackio"]}, "not 'trackio'"),  # it keeps one folder per process
         ({"protocol": "oficial"}, "--protocol: "),
-        ({"protocol": "official", "grid": ["lr=1e-4,1e-3"]}, "chosen on the set that is"),
+        ({"protocol": "official", "grid": ["lr=1e-4,1e-3"]}, "tuned on the set that is"),
         ({"tune": "bitfti"}, "did you mean 'bitfit'?"),
         ({"tune": "random-bias:0"}, "how many biases"),
         ({"tune": "random-bias:641"}, "at most random-bias:640"),

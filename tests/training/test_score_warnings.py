@@ -50,9 +50,18 @@ def test_cut_examples_and_tokens_are_counted_with_the_special_tokens(encoder):
 @pytest.mark.parametrize(
     ("n_words", "length", "expected"),
     [
-        (18, 16, "cut to 16 tokens, which drops 20.0% of the tokens (fine-tuning with --set length=20 reads all)"),
-        (38, 16, "the longest has 40; fine-tuning with --set length=32 reads as much as the model can"),
-        (38, 128, "cut to 32 tokens, which drops 20.0% of the tokens (the longest has 40, and the model was pre-"),
+        (
+            18,
+            16,
+            "truncated to 16 tokens, which drops 20.0% of the tokens "
+            "(fine-tuning with --set length=20 avoids truncation)",
+        ),
+        (38, 16, "the longest has 40; fine-tuning with --set length=32 uses the model's full context"),
+        (
+            38,
+            128,
+            "truncated to 32 tokens, which drops 20.0% of the tokens (the longest has 40, and the model was pre-",
+        ),
     ],
 )
 def test_the_hint_names_a_length_that_the_model_has(encoder, n_words, length, expected):
@@ -68,7 +77,7 @@ def test_a_rare_cut_is_said_without_a_warning_and_no_cut_is_not(encoder):
 def test_a_long_question_is_cut_and_a_long_context_is_not(encoder):
     questions = [Question("a", words(2), words(99), ()), Question("b", words(9), words(3), ())]
     message = cuts_said(encoder, questions, SquadSettings(max_query_length=4))
-    assert message.startswith("warning: toy: 1 of 2 dev questions are cut to 4 tokens")
+    assert message.startswith("warning: toy: 1 of 2 dev questions are truncated to 4 tokens")
 
 
 def test_cuts_are_warned_of_once_before_training_and_recorded_in_each_run(encoder, tmp_path):
@@ -77,8 +86,8 @@ def test_cuts_are_warned_of_once_before_training_and_recorded_in_each_run(encode
     data = replace(data, train=train, evaluation={"dev": [*data.evaluation["dev"][:15], *train[:5]]})
     with sent_to((messages := []).append):
         runs = list(finetune(plans(encoder, tmp_path, seeds=2, data=data)))
-    assert messages[0].startswith("warning: toy: 20 of 20 training and 5 of 20 dev examples are cut to 32 tokens")
-    assert sum("are cut" in message for message in messages) == 1
+    assert messages[0].startswith("warning: toy: 20 of 20 training and 5 of 20 dev examples are truncated to 32 tokens")
+    assert sum("are truncated" in message for message in messages) == 1
     assert [run.summary["truncated"] for run in runs] == [{"train": 1.0, "dev": 0.25}] * 2
     assert any(caveat.startswith("On toy, 25% of the scored examples") for caveat in caveats(runs, "gelu"))
 
@@ -136,11 +145,11 @@ def test_the_command_says_both_beside_the_scores_also_of_finished_runs_and_in_a_
     arguments = ("--data", file, "--set", "length=32", "--epochs", 1, "--keep-weights", "--json")
     for _ in ("trained", "finished already"):
         done = command("finetune", "table", "--from", encoder.folder, *arguments)
-        assert "long: 100% of the scored examples were cut short" in done.stderr
+        assert "long: 100% of the scored examples were truncated" in done.stderr
         assert "long: the model gives every example the same answer" in done.stderr
     (result,) = json.loads(done.stdout)["results"]
     done = command("eval", "transfer", result["run"], "--task", "table", "--data", file, "--json")
-    assert "20 of 20 test examples are cut" in done.stderr and "every example the same answer" in done.stderr
+    assert "20 of 20 test examples are truncated" in done.stderr and "every example the same answer" in done.stderr
     (test,) = json.loads(done.stdout)["results"]
     assert Run(file.parent / "runs" / test["evaluation"]).summary["constant_answer"] == {"test": True}
 

@@ -104,7 +104,7 @@ def test_two_texts_under_one_name_are_not_compared(tmp_path):
     runs = with_set(tmp_path, 0, 3.0, "aaaa1"), with_set(tmp_path, 0, 5.0, "bbbb2", "relu")
     assert [row.values["set"] for row in validation_sets_table(compare_runs(runs, "gelu")).rows] == ["q", "q #bbbb"]
     result = side_by_side(*runs)
-    assert "validation set q is another text" in result["why"] and "validation_sets" not in str(result["results"])
+    assert "validation set q is a different corpus" in result["why"] and "validation_sets" not in str(result["results"])
 
 
 @pytest.mark.parametrize("family", ["gpt", "bert"])
@@ -112,4 +112,4 @@ def test_a_set_that_the_corpus_trains_on_is_refused(tiny_recipe, corpus_file, wr
     rows = map(json.loads, corpus_file.read_text().splitlines()[:40])
     file = write(textwrap.fill(" ".join(row["text"] for row in rows), 60), "wrapped.txt")
     message = refusal(plan_run, tiny_recipe(family, validation={"sets": {"seen": [str(file)]}}))
-    assert re.match(r"validation.sets.seen: [6-9]\d% of this text is in the corpus", message)
+    assert re.match(r"validation.sets.seen: [6-9]\d% of this validation set is in the corpus", message)

@@ -146,7 +146,7 @@ def test_the_files_of_an_option_come_along_and_comments_do_not_count(project):
     by_default, with_option = code_hash(name), code_hash(name, options={"start": "five"})
     project({"five.json": "5.5", "helpers.py": "K = 1  # one"})
     assert code_hash(name) == by_default and code_hash(name, options={"start": "five"}) != with_option
-    assert "a run keeps act.py, helpers.py, two.json" in command("activations", "check", name).stdout
+    assert "a run stores a copy of act.py, helpers.py, two.json" in command("activations", "check", name).stdout
 
 
 @pytest.mark.slow
