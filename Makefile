@@ -1,5 +1,5 @@
-# The project's chores. `make reproduce` and `make test` need nothing but Python 3.11 to 3.14.
-# The pinned torch has no wheels for a newer Python. If python3 is too new or too old, another one on PATH is taken.
+# Common tasks. `make reproduce` and `make test` need only Python 3.11 to 3.14.
+# The pinned torch has no wheels for a newer Python. If python3 is unsupported, another Python on PATH is used.
 IS_SUPPORTED := -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))'
 PYTHONS := python3 python3.14 python3.13 python3.12 python3.11
 PYTHON ?= $(firstword $(foreach name,$(PYTHONS),$(shell $(name) $(IS_SUPPORTED) 2>/dev/null && echo $(name))) python3)
@@ -15,11 +15,11 @@ TOOLS := $(VENV)/.installed-tools
 help:  ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-install: $(TOOLS)  ## Create .venv with the pinned versions of actbench's libraries and the tools of development
+install: $(TOOLS)  ## Create .venv with actbench's pinned dependencies and the development tools
 
 $(INSTALLED): pyproject.toml constraints.txt
-	@$(PYTHON) $(IS_SUPPORTED) || { echo "actbench's pinned libraries need Python 3.11 to 3.14: install one, or name it with PYTHON=path/to/python" >&2; exit 2; }
-	@[ ! -e $(BIN)/python ] || $(BIN)/python $(IS_SUPPORTED) || { echo "$(VENV) has a Python other than 3.11 to 3.14: make clean removes it" >&2; exit 2; }
+	@$(PYTHON) $(IS_SUPPORTED) || { echo "actbench's pinned dependencies need Python 3.11 to 3.14: install one of these versions, or give PYTHON=path/to/python" >&2; exit 2; }
+	@[ ! -e $(BIN)/python ] || $(BIN)/python $(IS_SUPPORTED) || { echo "$(VENV) uses a Python other than 3.11 to 3.14: remove it with 'make clean'" >&2; exit 2; }
 	$(PYTHON) -m venv $(VENV)
 	$(INSTALL) -e .
 	@touch $@
@@ -28,14 +28,14 @@ $(TOOLS): $(INSTALLED)
 	$(INSTALL) -e '.[dev]'
 	@touch $@
 
-# The usual cache may hold a built-in text that was made with other versions of the libraries, and gives other digits.
+# The default cache may hold a built-in corpus generated from other package versions, which would change the results.
 reproduce: export ACTBENCH_CACHE ?= $(CURDIR)/$(VENV)/cache
-reproduce: $(INSTALLED)  ## Test the README's claims on RAF, PolyNorm and PolyReLU in very small models; report in runs/reproduce/
+reproduce: $(INSTALLED)  ## Reproduce the README's results on RAF, PolyNorm and PolyReLU in very small models; report in runs/reproduce/
 	$(BIN)/actbench study run recipes/studies/findings.yaml --jobs 0
 
 BENCH := $(BIN)/actbench bench
 
-bench: $(TOOLS)  ## Measure what things cost; tables in benchmarks/tables.md
+bench: $(TOOLS)  ## Measure time and memory; tables in benchmarks/tables.md
 	$(BENCH) activations --modes compiled --peers --in-model -o benchmarks/tables.md -o benchmarks/activations.json
 	$(BENCH) activations --modes eager --peers -o benchmarks/tables.md -o benchmarks/activations-eager.json
 	$(BENCH) step --recipe recipes/nano/bert.yaml -o benchmarks/tables.md -o benchmarks/step-bert-nano.json
@@ -44,7 +44,7 @@ bench: $(TOOLS)  ## Measure what things cost; tables in benchmarks/tables.md
 	$(BENCH) growth -o benchmarks/tables.md -o benchmarks/growth.json
 	$(BENCH) tricks -o benchmarks/tables.md -o benchmarks/tricks.json
 
-docs: $(TOOLS)  ## Write the manual's reference and tables of results, and build it as a site: site/index.html
+docs: $(TOOLS)  ## Generate the reference and the tables of results, and build the manual as site/index.html
 	$(BIN)/python scripts/catalogue.py docs
 	$(BIN)/python scripts/generate.py
 	$(BIN)/python scripts/build_site.py site
@@ -52,7 +52,7 @@ docs: $(TOOLS)  ## Write the manual's reference and tables of results, and build
 test: $(TOOLS)  ## Run the quick tests: about four minutes on two cores
 	$(BIN)/python -m pytest -m 'not slow and not gpu'
 
-test-slow: $(TOOLS)  ## Run the other tests, in about an hour: whole trials, Slurm, Ray, a browser, the manual
+test-slow: $(TOOLS)  ## Run the slow tests, in about an hour: complete runs of try, Slurm, Ray, a browser, the manual
 	$(BIN)/python -m pytest -m 'slow and not gpu'
 
 test-gpu: $(TOOLS)  ## Run the tests that need an NVIDIA GPU
@@ -63,5 +63,5 @@ lint: $(TOOLS)  ## Check style and types
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-clean:  ## Remove the virtual environment and caches; runs stay
+clean:  ## Remove the virtual environment and caches, but keep the runs
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build site *.egg-info

@@ -1,7 +1,7 @@
-"""How the time and memory of causal attention grow with the length: `python benchmarks/attention.py`.
+"""Measures the time and memory of causal kernel attention by sequence length: `python benchmarks/attention.py`.
 
-Each kernel is measured in chunks, as models compute it, and written out as a single chunk. The work is one forward and
-backward pass over one sequence, in fp32 and uncompiled.
+Each kernel is measured in two forms: chunked, as the models compute it, and unchunked, with the full attention matrix.
+The workload is one forward and backward pass over one sequence, in fp32 and uncompiled.
 """
 
 from collections.abc import Callable
@@ -22,29 +22,29 @@ ROUNDS = 5
 
 
 def forward_and_backward(attention: Callable[..., Tensor], qkv: Tensor) -> None:
-    """Computes the gradient by the queries, keys and values (3, B, H, T, C)."""
+    """Computes the gradient with respect to the queries, keys and values (3, B, H, T, C)."""
     torch.autograd.grad(attention(*qkv).sum(), qkv)
 
 
 def row(kernel: Kernel, length: int) -> str:
-    """Measures both forms in turn, and returns a row of the table."""
+    """Measures the chunked and the unchunked form in interleaved rounds, and returns a row of the table."""
     qkv = torch.randn(3, 1, HEADS, length, D_HEAD, requires_grad=True)
     chunked = partial(causal_attention, kernel, documents=None, chunk=chunk_length(D_HEAD))
-    written_out = partial(chunked, chunk=length)
-    sides = [partial(forward_and_backward, attention, qkv) for attention in (chunked, written_out)]
+    unchunked = partial(chunked, chunk=length)
+    sides = [partial(forward_and_backward, attention, qkv) for attention in (chunked, unchunked)]
     cells = [kernel, f"{length:,}"]
     for side in take_turns(*sides, rounds=ROUNDS, device="cpu"):
         cells.append(f"{1000 * median(side.seconds):,.0f} ms, {side.memory_bytes / 2**20:,.0f} MiB")
     with torch.no_grad():
-        cells.append(f"{(chunked(*qkv) - written_out(*qkv)).abs().max():.0e}")
+        cells.append(f"{(chunked(*qkv) - unchunked(*qkv)).abs().max():.0e}")
     return f"| {' | '.join(cells)} |"
 
 
 def main() -> None:
     """Prints the table."""
-    keep_freed_memory()  # as training does
+    keep_freed_memory()  # the same allocator settings as in training
     torch.manual_seed(0)
-    print("| kernel | tokens | in chunks | written out | largest difference |\n|---|---:|---:|---:|---:|")
+    print("| kernel | tokens | chunked | unchunked | max difference |\n|---|---:|---:|---:|---:|")
     for kernel in get_args(Kernel):
         for length in LENGTHS:
             print(row(kernel, length))

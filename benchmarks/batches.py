@@ -1,7 +1,7 @@
-"""How long a GPU would wait for the batches of small/bert: `python benchmarks/batches.py`.
+"""Measures how long a GPU would wait for the batches of small/bert: `python benchmarks/batches.py`.
 
-The device is simulated. Its step is a series of short operations that each give up Python's lock, as launching a kernel
-does, and then a sleep until the step's time is over. The batches are the recipe's, cut from random tokens.
+The GPU is simulated. Its step is a series of short operations that each release the GIL, like kernel launches, followed
+by a sleep for the rest of the step time. The batches have the recipe's shape and masking, and contain random tokens.
 """
 
 import time
@@ -23,7 +23,7 @@ TOKENS = 20_000_000
 
 
 def device_step() -> None:
-    """Takes DEVICE_STEP_S, or longer if another thread delays the launches."""
+    """Simulates a GPU step, which takes DEVICE_STEP_S, or longer if another thread delays the kernel launches."""
     end, x = time.perf_counter() + DEVICE_STEP_S, torch.zeros(1)
     for _ in range(KERNELS):
         x.add_(1)
@@ -31,20 +31,20 @@ def device_step() -> None:
 
 
 def measure(title: str, batches_of: Callable[[int], list[Batch]]) -> None:
-    """Prints the time in which the device does nothing. The first step, which always waits, does not count."""
+    """Prints the device's idle time per step. The first step always waits for its batches, so it is excluded."""
     batches_of(0)
     device_step()
-    began = time.perf_counter()
+    start = time.perf_counter()
     for step in range(1, STEPS + 1):
         batches_of(step)
         device_step()
-    step_s = (time.perf_counter() - began) / STEPS
+    step_s = (time.perf_counter() - start) / STEPS
     waiting_s = step_s - DEVICE_STEP_S
-    print(f"{title}: the device waits {1000 * waiting_s:.1f} ms a step, {waiting_s / step_s:.1%} of the time")
+    print(f"{title}: the device waits {1000 * waiting_s:.1f} ms per step, {waiting_s / step_s:.1%} of the time")
 
 
 def main() -> None:
-    """Measures both ways."""
+    """Measures the idle time without and with prefetching."""
     recipe = load_recipe(RECIPE)
     assert recipe.model.family == "bert"
     vocabulary, accumulate = recipe.tokenizer.vocab_size, recipe.batch.accumulate
@@ -56,9 +56,9 @@ def main() -> None:
     def build(step: int) -> list[Batch]:
         return [stream.batch(step * accumulate + number) for number in range(accumulate)]
 
-    measure("built when they are needed", build)
+    measure("without prefetching", build)
     with closing(Prefetcher(build)) as prefetcher:
-        measure("built ahead, as in training", prefetcher.get)
+        measure("with prefetching, as in training", prefetcher.get)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,11 @@
-"""How often a 95 % interval holds the truth: the simulation behind docs/statistics.md.
+"""Simulates how often a 95% confidence interval contains the true value. docs/statistics.md quotes the results.
 
-    python benchmarks/coverage.py                 # prints the page's tables; about a quarter of an hour
-    python benchmarks/coverage.py --draws 200     # a rougher look
+    python benchmarks/coverage.py                 # prints three tables; about a quarter of an hour
+    python benchmarks/coverage.py --draws 200     # faster and less precise
 
-Every draw is an experiment with n seeds whose truth is known. A method's coverage is the share of experiments whose
-interval holds it. With 4,000 draws the simulation itself is good to about 0.7 points (two standard errors) at 95 %.
+Each draw simulates an experiment with n seeds and a known true effect. A method's coverage is the fraction of
+experiments whose confidence interval contains that effect. With 4,000 draws, a coverage near 95% is accurate to about
+0.7 percentage points (two standard errors).
 """
 
 import argparse
@@ -25,10 +26,11 @@ Interval = tuple[Array, Array]
 SEEDS = (2, 3, 4, 5, 6, 8, 10, 15, 20)
 TASK_SEEDS = (3, 4, 5, 6, 8, 10, 20)
 TASKS = 8
-SHARED = (0.0, 0.5, 0.9)  # of the luck of a seed's two runs
+SHARED = (0.0, 0.5, 0.9)  # the fraction of the variance that two paired runs share
 RESAMPLES = 1_999
-CHUNK = 100  # experiments at a time
-LAWS: dict[str, Callable[[np.random.Generator, tuple[int, int]], Array]] = {  # of paired differences; all have mean 0
+CHUNK = 100  # experiments processed at a time
+# Distributions of the paired differences. All have mean 0.
+DISTRIBUTIONS: dict[str, Callable[[np.random.Generator, tuple[int, int]], Array]] = {
     "normal": lambda random, shape: random.normal(size=shape),
     "heavy tails (Laplace)": lambda random, shape: random.laplace(size=shape),
     "skewed (exponential)": lambda random, shape: random.exponential(size=shape) - 1,
@@ -37,21 +39,22 @@ LAWS: dict[str, Callable[[np.random.Generator, tuple[int, int]], Array]] = {  # 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--draws", type=int, default=4_000, help="experiments a cell of the first table")
+    parser.add_argument("--draws", type=int, default=4_000, help="simulated experiments per cell of the first table")
     draws = parser.parse_args().draws
-    print_row(["law of the differences", "n", *METHODS])
+    print_row(["distribution of the differences", "n", *METHODS])
     print_row(["---", "---:", *["---:"] * len(METHODS)])
-    for law, draw in LAWS.items():
+    for distribution, draw in DISTRIBUTIONS.items():
         for n in SEEDS:
             differences = draw(np.random.default_rng(n), (draws, n))
-            print_row([law, str(n), *(percent(coverage(method, differences)) for method in METHODS.values())])
+            coverages = [coverage(method, differences) for method in METHODS.values()]
+            print_row([distribution, str(n), *map(percent, coverages)])
     print()
-    print_row(["seeds", "drawn together, expanded", "drawn together", "drawn for each task"])
+    print_row(["seeds", "joint resampling, expanded CI", "joint resampling", "resampling per task"])
     print_row(["---:"] * 4)
     for n in TASK_SEEDS:
         print_row([str(n), *map(percent, task_coverage(n, draws // 4))])
     print()
-    print_row(["seeds", "IQM", *(f"P(better), {shared:.0%} of the luck shared" for shared in SHARED)])
+    print_row(["seeds", "IQM", *(f"P(better), {shared:.0%} of the variance shared" for shared in SHARED)])
     print_row(["---:"] * (2 + len(SHARED)))
     for n in (6, 10, 20):
         shares = [reported_coverage(n, draws // 8, shared) for shared in SHARED]
@@ -59,10 +62,10 @@ def main() -> None:
 
 
 def coverage(method: Callable[[Array], Interval], differences: Array) -> float:
-    """Returns the share of rows of (draws, n) whose interval holds the true mean, 0. No interval holds nothing."""
+    """Returns the fraction of rows of (draws, n) whose interval contains the true mean, 0. A NaN interval is a miss."""
     covered = []
     with warnings.catch_warnings(), np.errstate(all="ignore"):
-        warnings.simplefilter("ignore")  # resamples of one value many times
+        warnings.simplefilter("ignore")  # a resample that repeats a single value has zero variance
         for part in np.array_split(differences, -(-len(differences) // CHUNK)):
             low, high = method(part)
             covered.append((low <= 0) & (high >= 0))
@@ -81,7 +84,7 @@ def bootstrap(x: Array, method: str) -> Interval:
 
 
 def studentised(x: Array) -> Interval:
-    """As actbench.analysis.statistics.studentised_interval, for many rows at once."""
+    """Computes actbench.analysis.statistics.studentised_interval for many rows at once."""
     n = x.shape[1]
     resampled = x[:, np.random.default_rng(0).integers(0, n, (RESAMPLES, n))]  # (draws, RESAMPLES, n)
     mean = x.mean(1)
@@ -101,9 +104,10 @@ METHODS: dict[str, Callable[[Array], Interval]] = {
 
 
 def task_coverage(n: int, draws: int) -> Array:
-    """Returns the coverage of an interval of the difference of interquartile means, whose truth is 1 point, by method.
+    """Returns the coverage of three bootstrap intervals for a difference of interquartile means that is truly 1 point.
 
-    Tasks differ in how hard they are and how noisy. A pre-trained model that is better on one task tends to be on all.
+    The methods resample the seeds jointly for all tasks, with and without an expanded confidence level, or separately
+    for each task. Tasks differ in difficulty and noise, and a pre-trained model's scores are correlated across tasks.
     """
     random = np.random.default_rng(n)
     levels, noise = np.linspace(55, 90, TASKS), np.linspace(3, 1, TASKS)
@@ -111,10 +115,10 @@ def task_coverage(n: int, draws: int) -> Array:
     for _ in range(draws):
         baseline, other = (random.normal(size=(n, 1)) + noise * random.normal(size=(n, TASKS)) for _ in range(2))
         baseline, treatment = levels + baseline, levels + baseline + 1 + other
-        together = random.integers(0, n, (RESAMPLES, n, 1)).repeat(TASKS, axis=2)
-        apart = random.integers(0, n, (RESAMPLES, n, TASKS))
+        joint = random.integers(0, n, (RESAMPLES, n, 1)).repeat(TASKS, axis=2)
+        per_task = random.integers(0, n, (RESAMPLES, n, TASKS))
         for place, (seeds, level) in enumerate(
-            [(together, expanded_confidence(n)), (together, CONFIDENCE), (apart, CONFIDENCE)]
+            [(joint, expanded_confidence(n)), (joint, CONFIDENCE), (per_task, CONFIDENCE)]
         ):
             first, second = (np.take_along_axis(side[None], seeds, axis=1) for side in (treatment, baseline))
             low, high = np.quantile(iqm(first) - iqm(second), [(1 - level) / 2, (1 + level) / 2])
@@ -123,20 +127,21 @@ def task_coverage(n: int, draws: int) -> Array:
 
 
 def reported_coverage(n: int, draws: int, shared: float) -> tuple[float, float]:
-    """Returns the coverage of the reported intervals of the interquartile mean and of P(better), whose truth is known.
+    """Returns the coverage of the intervals that reports give for the interquartile mean and for P(better).
 
-    Of the variance of a run's scores `shared` is its seed's, the same on both sides; half of either part is all tasks'.
+    A fraction `shared` of the variance of a run's scores comes from its seed, and is common to both runs of a pair.
+    Half of the shared variance, and half of the remaining variance, is common to all tasks.
     """
     random = np.random.default_rng(n)
     gain, covered = 0.3, np.zeros(2)
-    truth = float(stats.norm.cdf(gain / np.sqrt(2)))  # of two runs at random, each of variance 1
+    truth = float(stats.norm.cdf(gain / np.sqrt(2)))  # P(better) for two independent runs, each with variance 1
 
-    def luck() -> Array:
+    def noise() -> Array:
         return (random.normal(size=(n, 1)) + random.normal(size=(n, TASKS))) / np.sqrt(2)
 
     for _ in range(draws):
-        seeds = np.sqrt(shared) * luck()
-        treatment, baseline = (seeds + np.sqrt(1 - shared) * luck() + plus for plus in (gain, 0.0))
+        seeds = np.sqrt(shared) * noise()
+        treatment, baseline = (seeds + np.sqrt(1 - shared) * noise() + plus for plus in (gain, 0.0))
         estimates = interquartile_mean(baseline), probability_of_improvement(treatment, baseline)
         for place, (estimate, true) in enumerate(zip(estimates, (0.0, truth), strict=True)):
             assert estimate.interval_95 is not None

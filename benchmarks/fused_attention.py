@@ -1,6 +1,6 @@
-"""Times attention on a CPU as its formula and as torch's fused kernel: `python benchmarks/fused_attention.py`.
+"""Times torch's fused attention against the explicit formula on a CPU: `python benchmarks/fused_attention.py`.
 
-The work is one forward and backward pass over 2,048 tokens with one thread. The formula is compiled, as in training.
+The workload is one forward and backward pass over 2,048 tokens on one thread. The formula is compiled, as in training.
 """
 
 from collections.abc import Callable
@@ -22,31 +22,32 @@ ROUNDS = 7
 
 
 def formula(q: Tensor, k: Tensor, v: Tensor, *, is_causal: bool) -> Tensor:
-    """Attention without dropout, as the models write it out."""
+    """Computes attention with the models' explicit formula, without dropout."""
     mask = causal_mask(q.shape[2], q.device) if is_causal else None
     return attention(q, k, v, mask, lambda weights: weights)
 
 
 def forward_and_backward(attend: Callable[..., Tensor], qkv: Tensor, is_causal: bool) -> None:
-    """Computes the gradient by the queries, keys and values (3, B, H, T, C)."""
+    """Computes the gradient with respect to the queries, keys and values (3, B, H, T, C)."""
     torch.autograd.grad(attend(*qkv, is_causal=is_causal).sum(), qkv)
 
 
 def ratio(length: int, dtype: torch.dtype, is_causal: bool) -> float:
-    """The fused kernel's time over the formula's: the median of alternating rounds."""
+    """Returns the fused kernel's time divided by the formula's, as the median over interleaved rounds."""
     torch.compiler.reset()
     qkv = torch.randn(3, TOKENS // length, HEADS, length, D_HEAD, dtype=dtype, requires_grad=True)
     forms = (F.scaled_dot_product_attention, torch.compile(formula, dynamic=False))
     works = [partial(forward_and_backward, form, qkv, is_causal) for form in forms]
-    fused, plain = take_turns(*works, rounds=ROUNDS, device="cpu")
-    return median(a / b for a, b in zip(fused.seconds, plain.seconds, strict=True))
+    fused, explicit = take_turns(*works, rounds=ROUNDS, device="cpu")
+    return median(a / b for a, b in zip(fused.seconds, explicit.seconds, strict=True))
 
 
 def main() -> None:
-    """Prints a row for each family and precision."""
+    """Prints a row for each model family and precision."""
     torch.set_num_threads(1)
     keep_freed_memory()
-    print("| fused kernel's time over the formula's |", " | ".join(f"{length:,} tokens" for length in LENGTHS), "|")
+    lengths = " | ".join(f"{length:,} tokens" for length in LENGTHS)
+    print(f"| time of the fused kernel / time of the explicit formula | {lengths} |")
     print("|---|" + "---:|" * len(LENGTHS))
     with fastest_fp32_matmul():
         for family, is_causal in (("BERT", False), ("GPT", True)):

@@ -1,8 +1,8 @@
-"""Times a compiled training step with each function of the study `gates`, against a step with SwiGLU.
+"""Times a compiled training step with each activation of the study `gates`, relative to a step with SwiGLU.
 
     python benchmarks/gates.py docs/results/record/gates-steps.csv
 
-Each function trains as in that study, on one thread and in a process of its own. The processes take turns.
+Each activation is trained as in that study, on one thread and in its own process. The timings are interleaved.
 """
 
 import json
@@ -20,7 +20,7 @@ from actbench.config import load_recipe
 from actbench.config.reading.resolve import read_chain
 from actbench.store import environment
 
-ROUNDS, STEPS = 30, 10  # the steps of each function in a round
+ROUNDS, STEPS = 30, 10  # STEPS is per activation and round
 
 
 def main(table: Path) -> None:

@@ -1,7 +1,9 @@
-"""Counts the memory of an uncompiled step of a GPU rung: `python benchmarks/ladder_memory.py ladder/35m gelu raf`.
+"""Computes the peak memory of an uncompiled training step for the GPU model sizes of `try --ladder`.
 
-Fake tensors have a size and no data, so this needs no GPU. It misses a kernel's scratch space and the allocator's
-slack. torch has no public way to make or to count them.
+    python benchmarks/ladder_memory.py ladder/35m gelu raf
+
+Fake tensors have a shape but no data, so no GPU is needed. The result excludes the kernels' scratch space and the
+allocator's overhead. This script uses private torch APIs, because no public API creates or tracks fake tensors.
 """
 
 import sys
@@ -19,7 +21,7 @@ from actbench.training.runtime import footprint
 
 
 class Peak(TorchDispatchMode):
-    """Finds the most bytes that the results of operations hold at one time."""
+    """Tracks the peak total size, in bytes, of the operation outputs that are alive at the same time."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -38,10 +40,10 @@ class Peak(TorchDispatchMode):
 
 
 def counted_bytes(recipe: Recipe) -> int:
-    """The peak of a forward and a backward pass over one micro-batch in bf16, with the weights and AdamW's moments."""
+    """Returns the peak memory of a bf16 forward and backward pass on a micro-batch, plus weights and AdamW moments."""
     batch = recipe.batch
     model = skeleton(recipe.model, recipe.tokenizer.vocab_size, batch.length)
-    for layer in model.layers:  # takes the fused kernel, as on a GPU
+    for layer in model.layers:  # selects the fused attention kernel, as on a GPU
         vars(layer.attention).update(fused_dropout=True, dropout=SimpleNamespace(active=True, p=0.0, seed=0))
     with FakeTensorMode(allow_non_fake_inputs=True), Peak() as peak:
         tokens = torch.zeros(batch.sequences // batch.accumulate, batch.length, dtype=torch.int64)
@@ -52,7 +54,7 @@ def counted_bytes(recipe: Recipe) -> int:
 
 
 def main(name: str, *activations: str) -> None:
-    """Prints the estimate without the process's own memory, and each activation's count."""
+    """Prints actbench's memory estimate, without the process's own overhead, and then each activation's peak."""
     estimate = footprint.memory_bytes(load_recipe(Path(name)), "bf16") - footprint.PROCESS_BYTES
     print(f"estimate: {estimate / 2**30:.2f} GiB")
     for activation in activations:

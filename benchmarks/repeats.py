@@ -1,13 +1,15 @@
-"""Does repeated text change a verdict? Trains the runs of docs/results/record/repeats-runs.csv.
+"""Checks whether repeated training data changes a verdict. Trains the runs of docs/results/record/repeats-runs.csv.
 
     python benchmarks/repeats.py runs
     python scripts/collect.py runs docs/results/record/repeats-runs.csv
 
-The long runs of `try` train on a quarter of the built-in text. They then make 3.2 passes, as its longest setting does
-over the whole. Tokenizer, held-out documents and seeds are those of the study transfer-lasting, which makes 0.8 passes.
+This script trains the long runs of `try` on a quarter of the built-in corpus. They then train for 3.2 epochs, as the
+longest setting of `try` does on the whole corpus. The tokenizer, validation documents and seeds are the same as in the
+study transfer-lasting, which trains for 0.8 epochs.
 
-Stated before the runs: repeating does harm if it changes the difference of RAF or of PolyNorm to GELU. Each change is
-paired by seed, and corrected for the two. These two functions learn, so they have the most means to memorise.
+Stated before the runs: repeating the data is harmful if it changes the loss difference between RAF and GELU, or between
+PolyNorm and GELU. Each change is tested with runs paired by seed, and corrected for these two comparisons. RAF and
+PolyNorm were chosen because they are learnable, and so have the most capacity to memorise.
 """
 
 import sys
@@ -21,12 +23,12 @@ from actbench.study import open_study, run_study
 from actbench.study.launchers.local import LocalLauncher
 
 RECIPE = "femto/gpt-lasting"
-BLOCK = 1024  # tokens; every fourth block is kept, because the text is sorted by package
+BLOCK = 1024  # tokens; every fourth block is kept, because the corpus is sorted by package
 AXES = {"seed": [600, 601, 602, 603, 604, 605], "model.activation.name": ["gelu", "raf", "poly_norm"]}
 
 
 def write_quarter(folder: Path) -> dict[str, list[object]]:
-    """Writes the token files, and returns the axes that make a recipe read them."""
+    """Writes the token files, and returns the study axes that point a recipe to them."""
     data, _ = prepare_recipe(load_recipe(RECIPE))
     folder.mkdir(parents=True, exist_ok=True)
     blocks = data.train[: len(data.train) // BLOCK * BLOCK].reshape(-1, BLOCK)

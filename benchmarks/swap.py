@@ -2,8 +2,8 @@
 
     OMP_NUM_THREADS=1 python benchmarks/swap.py gelu_new raf
 
-It runs on the CPU, uncompiled and in fp32. Memory is that of the tensors which the forward and the backward pass make,
-so it leaves out the weights and the optimiser's state.
+It runs on the CPU, uncompiled and in fp32. The memory counts only the tensors that the forward and backward passes
+allocate, so it excludes the weights and the optimiser state.
 """
 
 import copy
@@ -19,7 +19,7 @@ import actbench
 from actbench.bench.harness import profiled
 from actbench.training.runtime.machine import keep_freed_memory
 
-BATCH = (4, 256)  # sequences and tokens
+BATCH = (4, 256)  # sequences, and tokens per sequence
 ROUNDS = 2
 
 
@@ -42,9 +42,9 @@ def main(activations: list[str]) -> None:
         print(f"{name}: {peak / 1e6:,.0f} MB")
     for _ in range(ROUNDS):
         for name, model in models.items():
-            began = time.process_time()
+            start = time.process_time()
             step(model, ids)
-            print(f"{name}: {time.process_time() - began:.2f} s of CPU time")
+            print(f"{name}: {time.process_time() - start:.2f} s of CPU time")
 
 
 if __name__ == "__main__":
