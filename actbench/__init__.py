@@ -185,6 +185,7 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust
     - `saved` contains no swapped activations.
     - `saved` is a folder whose weight matrices differ from those of `model`.
     - An activation is named by its code, as in "mine.py:Act", and `trust_code` is not set.
+    - `saved` is a folder, and the definition of such an activation has been edited since it was swapped in.
 
     After any error, the model is unchanged.
     """

@@ -4,14 +4,16 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+import numpy as np
 import torch
 
-from actbench.data.tokens.batches import Batch, fixed_batches
-from actbench.data.tokens.information_loss import lost_parts, unknown_share
+from actbench.data.tokens.batches import Batch, CausalSequences, fixed_batches
+from actbench.data.tokens.information_loss import MAX_UNKNOWN, lost_parts, unknown_share
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import TOKENIZER, check_pretrained, has_untrained_head
@@ -19,10 +21,11 @@ from actbench.evaluation.text import Text, load_tokenizer_once, lossy_identity
 from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
-from actbench.store import Run
+from actbench.store import Run, identity_hash
 
 BATCH_SIZE = 32
 FEW_SEQUENCES = 20  # with fewer sequences, the unscored remainder may be more than 5% of the corpus
+MAX_BYTES_PER_TOKEN = 100  # a generous bound, which leaves room for the other fields of a JSON file
 PROGRESS_EVERY_S = 10.0
 
 
@@ -140,7 +143,28 @@ def plan_perplexity(
     text = Text(parent, tuple(files or ()), literal_end, length or _own_length(parent, files))
     identity = {"measure": "perplexity", **text.identity, **text.other_length, **lossy_identity(parent)}
     record: EvaluationFacts = {"kind": "evaluate", "data": text.record}
+    if _scores_remainder(text):  # stored results without the remainder are neither reused nor paired with this one
+        identity["remainder"] = "scored"
+        record["data"]["hash"] = identity_hash({"text": record["data"]["hash"], "remainder": "scored"})
     return Evaluation(parent, "perplexity", runs, identity, record, partial(_measure, text))
+
+
+def _scores_remainder(text: Text) -> bool:
+    """Whether a GPT is scored on files so short that the tokens after the last full sequence must be scored too."""
+    if not text.files or text.parent.recipe.model.family != "gpt":
+        return False
+    assert text.length is not None
+    if text.file_bytes > FEW_SEQUENCES * text.length * MAX_BYTES_PER_TOKEN:  # saves tokenising it while planning
+        return False
+    return text.n_tokens <= FEW_SEQUENCES * text.length
+
+
+def _remainder(sequences: CausalSequences) -> Iterator[Batch]:
+    """Yields the tokens after the last full sequence as one shorter sequence, if there are any."""
+    start = len(sequences) * sequences.length
+    n_targets = len(sequences.tokens) - start - 1
+    if n_targets:
+        yield from fixed_batches(replace(sequences, length=n_targets, offsets=np.array([start])), 1)
 
 
 def _measure(text: Text, model: Bert | Gpt) -> Result:
@@ -156,7 +180,13 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
     """
     assert text.length is not None  # the plan has chosen it
     sequences, tokens = text.sequences()
-    if len(sequences) < FEW_SEQUENCES:
+    tokenizer = load_tokenizer_once(text.parent.file(TOKENIZER))
+    unknown = unknown_share(tokenizer, tokens.ids, tokens.n_bytes)
+    if text.files and unknown > MAX_UNKNOWN:
+        message = f"{unknown:.0%} is unknown to the tokenizer of {text.parent.id}, so a perplexity would mean nothing"
+        raise BadInput(Problem(message, text.name, hint="use a model whose tokenizer knows this language"))
+    scores_remainder = _scores_remainder(text)
+    if len(sequences) < FEW_SEQUENCES and not scores_remainder:
         rest = f"the rest of its {len(tokens.ids):,} tokens is not scored"
         log.warning(f"{text.name} fills {len(sequences)} of the model's sequences; {rest}")
 
@@ -167,13 +197,13 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
                 last = time.monotonic()
                 log.info(f"{text.parent.id}: {number * BATCH_SIZE / len(sequences):.0%} of the corpus is scored")
             yield batch
+        if scores_remainder and isinstance(sequences, CausalSequences):
+            yield from _remainder(sequences)
 
     scored_nats, scored_tokens = likelihood(model, batches())
     loss = scored_nats / scored_tokens
     if not math.isfinite(loss):
         raise RunFailed(f"{text.parent.id}: the loss is not finite")
-    tokenizer = load_tokenizer_once(text.parent.file(TOKENIZER))
-    unknown = unknown_share(tokenizer, tokens.ids, tokens.n_bytes)
     lost = lost_parts(tokenizer, unknown) if isinstance(model, Gpt) else []
     bits_per_byte = word_perplexity = None
     if isinstance(model, Gpt) and not lost:

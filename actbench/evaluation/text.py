@@ -91,6 +91,17 @@ class Text:
             return {}
         return {"length": self.length}
 
+    @property
+    def file_bytes(self) -> int:
+        """The size of the files on disk."""
+        with muted():
+            return sum(path.stat().st_size for path in self._source().paths)
+
+    @property
+    def n_tokens(self) -> int:
+        """The number of tokens in the corpus. The first call tokenises it."""
+        return len(self._tokens.ids)
+
     def sequences(self) -> tuple[Sequences, Tokens]:
         """Returns the corpus split into sequences for the model's objective, and its tokens.
 

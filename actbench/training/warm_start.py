@@ -9,6 +9,7 @@ and is initialised to approximate GELU. `load_initial_weights` then copies all o
 warm_start_defaults.py decides the learning rates.
 """
 
+import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +17,7 @@ from typing import Any
 
 import torch
 
+from actbench.activations.notation import name_and_options
 from actbench.config import Recipe
 from actbench.config.model import ActivationSpec
 from actbench.config.placement import (
@@ -29,7 +31,7 @@ from actbench.config.placement import (
 )
 from actbench.config.reading.layer_index import with_layer_indices
 from actbench.config.reading.resolve import apply_overrides, read_recipe, recipe_from
-from actbench.config.reading.yaml_source import Source
+from actbench.config.reading.yaml_source import Source, as_mapping
 from actbench.config.scale import with_inherited_scales
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.kinds import check_pretrained
@@ -106,6 +108,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
         raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", source.place("model"), "model"))
     block_widths = {width for slot, width in widths(before.model).items() if slot != POOLER}
     problems = list(_contradictions(source, inherited, block_widths, parent))
+    problems += _overruled_choices(path, file, source, parent)
 
     if requested != inherited["model"]:
         model = with_raf_init(requested) if _fits_new_rafs(before) else requested
@@ -150,6 +153,44 @@ def _contradictions(
     for section in ("tokenizer", "start"):
         if source.data[section] != inherited[section]:
             yield Problem(f"cannot be changed: it comes from {parent.id}", source.place(section), section)
+
+
+def _overruled_choices(path: Path, file: Source, source: Source, parent: Run) -> Iterator[Problem]:
+    """Yields a problem for each changeable key that the user's file sets, and that the parent's value would replace.
+
+    The file may have been written for training from scratch, so it is unclear which of the two values the user wants.
+    `source` is the file with the parent's model and the `--set` overrides.
+    """
+    in_file = Choices(path, file)
+    for name in CHANGEABLE:
+        key = f"model.{name}"
+        written, inherited = as_mapping(file.data.get("model")).get(name), source.data["model"].get(name)
+        if name.startswith("activation"):
+            is_overruled = in_file.is_written_by_user(key) and not _is_same_activation(written, inherited)
+        else:  # a file that describes a whole model has its dropout for that model
+            is_overruled = in_file.is_chosen(key) and written != inherited
+        places = [place for inner, place in source.places.items() if inner == key or inner.startswith(f"{key}.")]
+        if is_overruled and not any(place.startswith("--set") for place in places):
+            hint = f"to change it, give --set '{key}={json.dumps(written)}'; to keep it, remove the key from the file"
+            yield Problem(f"differs from that of {parent.id}", file.place(key), key, hint)
+
+
+def _is_same_activation(written: Any, inherited: Any) -> bool:
+    """Whether an activation, or a list of overrides, agrees with the parent's in every key that the user wrote."""
+    if isinstance(written, list):
+        others = inherited or []
+        return len(written) == len(others) and all(map(_is_same_activation, written, others))
+    if isinstance(written, str):
+        name, options = name_and_options(written)
+        written = {"name": name, **options}
+    if not isinstance(written, dict) or not isinstance(inherited, dict):
+        return written == inherited
+    for key, value in written.items():
+        if key == "name" and short_name(str(value)) != short_name(inherited[key]):
+            return False
+        if key != "name" and key in inherited and str(value) != str(inherited[key]):
+            return False
+    return True
 
 
 def _report_changes(recipe: Recipe, before: Recipe, parent: Run) -> None:

@@ -45,7 +45,7 @@ class Choices:
 
     def decide(self, key: str, stated: Any, safe: Any, subject: str) -> Any:
         """Returns the value to use for the dotted key, `stated` or `safe`. Messages name the model as `subject`."""
-        if stated == safe or self._is_chosen(key):
+        if stated == safe or self.is_chosen(key):
             return stated
         stated_text, safe_text = json.dumps(stated), json.dumps(safe)
         if self.is_written_by_user(key):
@@ -56,7 +56,7 @@ class Choices:
         log.info(f"{key} is {safe_text} for {subject}, not {stated_text} (--set changes it)")
         return safe
 
-    def _is_chosen(self, key: str) -> bool:
+    def is_chosen(self, key: str) -> bool:
         """Whether `--set` gives the dotted key, or a user's file changes it without describing a model."""
         if self._source.places.get(key, "").startswith("--set"):
             return True

@@ -42,5 +42,5 @@ def test_the_interval_keeps_its_coverage_only_if_each_pair_has_its_own_draws():
     assert (shared_draws(shared), shared_draws(own)) == ({0, 1, 2}, set())
     of_shared, of_own = coverage(shared), coverage(own)
     assert of_shared < 88 and 94 < of_own < 96
-    figures = f"{of_shared:.0f} % of the time with shared draws, and {of_own:.0f} % with"
+    figures = f"{of_shared:.0f}% of the time with shared subsets, and {of_own:.0f}% with"
     assert figures in (ROOT / "docs/statistics.md").read_text(encoding="utf-8")

@@ -5,6 +5,7 @@ import math
 
 import numpy as np
 import pytest
+import torch
 
 from actbench.analysis.comparisons import compare_runs
 from actbench.data.corpus.documents import files_source
@@ -13,7 +14,6 @@ from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.text import Text
-from actbench.messages import sent_to
 from actbench.store import Run, identity_hash, list_runs
 from actbench.store.index import records
 from support import fake_runs, request_files
@@ -41,11 +41,16 @@ def test_a_text_is_measured_once_wherever_it_is(decoder, corpus_file, tmp_path):
     assert record.value("parent") == decoder.id and record.value("val_loss") is None
 
 
-def test_a_text_of_few_sequences_is_told_to_have_an_unscored_rest(decoder, tmp_path):
+def test_a_short_text_is_scored_to_its_last_token(decoder, tmp_path):
     (text := tmp_path / "text.txt").write_text("the old river " * 15)
-    with sent_to((messages := []).append):
-        list(evaluate([plan_perplexity(decoder, [str(text)], tmp_path)]))
-    assert "fills 1 of the model's sequences" in " ".join(messages)
+    (run,) = evaluate([plan_perplexity(decoder, [str(text)], tmp_path)])
+    ids = torch.tensor(Text(decoder, (str(text),)).sequences()[1].ids.astype(int))[None]
+    first, rest = ids[:, :33], ids[:, 32:]
+    assert 1 < rest.shape[1] < 33
+    model = load(decoder).eval()
+    nats = sum(model(part[:, :-1], targets=part[:, 1:]).item() * (part.shape[1] - 1) for part in (first, rest))
+    assert run.summary["scored_tokens"] == ids.shape[1] - 1
+    assert run.summary["loss"] == pytest.approx(nats / (ids.shape[1] - 1), rel=1e-5)
 
 
 def test_a_large_text_is_on_the_disk_and_not_in_memory(decoder, tmp_path):

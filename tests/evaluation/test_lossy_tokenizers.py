@@ -42,11 +42,13 @@ def test_a_tokenizer_of_characters_gets_them_only_for_a_text_that_it_knows(corpu
     tokenizer.save(str(file := tmp_path / "tokenizer.json"))
     recipe = write_recipe(tmp_path, corpus_file, "gpt", budget={"steps": 1})
     run = train(recipe, f"tokenizer={{file: {file}}}")
-    for text, share in (("the river ", 0), ("the 12345 ", 0.5)):
+    for text, share in (("the river ", 0), ("the river 1 the river 2 ", 1 / 12)):
         (path := tmp_path / f"{share}.txt").write_text(text * 50)
         summary = summary_of(plan_perplexity(run, [str(path)], tmp_path))
         assert summary["unknown_share"] == pytest.approx(share, abs=0.01)
         assert (summary["bits_per_byte"] is None) == (summary["word_perplexity"] is None) == (share > 0)
+    (path := tmp_path / "digits.txt").write_text("the 12345 " * 50)
+    assert "50% is unknown" in refusal(summary_of, plan_perplexity(run, [str(path)], tmp_path))
 
 
 def task(folder, name, answers):

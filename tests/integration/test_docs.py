@@ -213,7 +213,7 @@ def test_published_models_go_on_learning_by_name(installed, tmp_path, monkeypatc
         "pretrain": ["--set", "batch={sequences: 2, length: 16}"],
         "finetune": ["--tasks", "rte", "--train-size", "4"],
     }
-    (block,) = blocks("docs/tasks.md", "console")
+    block = blocks("docs/tasks.md", "console")[-1]
     for command in block.splitlines()[1:]:
         words = cheaply(command, tmp_path)
         installed(*words, *less.get(words[0], []), timeout=600, check=0)

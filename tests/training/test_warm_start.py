@@ -1,6 +1,7 @@
 """Pre-training continues from a finished run or a pretrained checkpoint, with its weights, sizes and tokenizer."""
 
 import json
+import re
 import shutil
 
 import pytest
@@ -40,6 +41,15 @@ def test_training_begins_with_the_parents_weights_and_a_raf_near_its_gelu(parent
     assert all(torch.equal(weights[name], tensor) for name, tensor in expected.items())
     assert "n_layers 2, not 3" in messages[0] and recipe.model.activation.options["range"] == [-8.0, 8.0]
     assert recipe.identity()["start"] == {"weights": parent.manifest["files"]["model.safetensors"]}
+
+
+@pytest.mark.parametrize("written", ["activation: relu", "activation: {name: relu}", "dropout: 0.25"])
+def test_the_parents_model_does_not_overrule_the_users_file(encoder, tiny_recipe, tmp_path, written):
+    (path := tmp_path / "mine.yaml").write_text(f"extends: {tiny_recipe()}\nmodel:\n  {written}\n")
+    change = re.search("--set '(.*)'", refusal(warm_start_recipe, path, [], encoder))[1]
+    model = warm_start_recipe(path, [change], encoder).model
+    assert (model.activation.name, model.dropout) == (("raf", 0.25) if "dropout" in written else ("relu", 0.1))
+    assert warm_start_recipe(tiny_recipe(model={"activation": "RAF"}), [], encoder).model.activation.name == "raf"
 
 
 def test_a_berts_matrices_keep_their_size_whatever_coefficients_the_new_activation_has(encoder, tiny_recipe):

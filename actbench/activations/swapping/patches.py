@@ -19,6 +19,7 @@ from wrapt import wrap_function_wrapper
 from actbench.activations.base import Activation
 from actbench.activations.swapping.adapters import PROMPT_LEARNING, adapters_with_activations, adopt_activations
 from actbench.activations.swapping.checks import is_as_configured
+from actbench.activations.swapping.code_hashes import save_code_hashes
 from actbench.activations.swapping.record import RECORD, record_of
 from actbench.activations.swapping.restoring import NEEDS_RESTORE, block_until_restored, check_restored
 from actbench.errors import BadInput, Problem
@@ -63,6 +64,7 @@ def _save_model(save: Method, model: Any, args: Arguments, kwargs: Keywords) -> 
     if is_as_configured(model):
         (folder / NOTE_FILE).unlink(missing_ok=True)
     elif folder.is_dir():
+        save_code_hashes(model, folder)
         (folder / NOTE_FILE).write_text(f"To load this model, {NEEDS_RESTORE}.\n", encoding="utf-8")
         with _edited(folder / "config.json") as config:
             config[WEIGHTS_FILE] = NEEDS_RESTORE
@@ -126,7 +128,10 @@ def _save_adapters(save: Method, model: Any, args: Arguments, kwargs: Keywords) 
     if given.get("is_main_process", True):
         folder = Path(given["save_directory"])
         for adapter in adapters_with_activations(model):
-            _mark_adapter(folder if adapter == "default" else folder / adapter)
+            adapter_folder = folder if adapter == "default" else folder / adapter
+            _mark_adapter(adapter_folder)
+            if adapter_folder.is_dir():
+                save_code_hashes(model, adapter_folder)
     return result
 
 

@@ -7,6 +7,7 @@ stored as -1 or 1, because signs survive when a program averages, scales, casts 
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -68,14 +69,16 @@ class SwapRecord(BaseModel):
         return None
 
     def as_tensor(self) -> Tensor:
-        """Encodes the record as a CPU tensor (N,) of -1 and 1."""
+        """Encodes the record as a CPU tensor (N,) of -1 and 1. Paths get ~ in place of the user's home folder."""
         record, length = self.model_copy(deep=True), 0
         if record.fitted:
             for key in ("numerator", "denominator"):  # stored under their own keys, and different in each run
                 record.fitted[key] = [0] * len(record.fitted[key])
             without_range = record.model_dump_json(exclude={"fitted": {"range"}}, exclude_defaults=True)
             length = len(without_range.encode()) + RANGE_BYTES
-        text = record.model_dump_json(exclude_defaults=True).encode().ljust(length)
+        # The padding keeps the shape that the tensor has in checkpoints that hold the full path.
+        length = max(length, len(record.model_dump_json(exclude_defaults=True).encode()))
+        text = record.model_dump_json(exclude_defaults=True).replace(f'"{Path.home()}/', '"~/').encode().ljust(length)
         bits = np.unpackbits(np.frombuffer(text, dtype=np.uint8))
         return 2 * torch.from_numpy(bits).float() - 1
 

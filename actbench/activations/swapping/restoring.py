@@ -13,6 +13,7 @@ from actbench.activations.base import Activation
 from actbench.activations.distance import relative_error
 from actbench.activations.swapping.adapters import active_adapter, is_of_adapter, move_into_adapter, record_displaced
 from actbench.activations.swapping.checks import watch
+from actbench.activations.swapping.code_hashes import check_code_hashes
 from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.plain_blocks import plain_as_saved
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
@@ -57,6 +58,8 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
                 activations[slot] = rebuild(record, state, prefix)
                 if of_adapter and not PEFT_COPY.search(slot.name):
                     record_displaced(activations[slot], slot)
+        if is_folder and not isinstance(saved, Mapping):
+            check_code_hashes(activations.values(), user_path(saved))
         with undone_on_error(model, activations):
             for slot, activation in activations.items():
                 install(model, slot, activation)

@@ -17,6 +17,7 @@ from torch import Tensor, nn
 from actbench.activations.base import Activation
 from actbench.activations.registry import is_built_in
 from actbench.activations.swapping.bypass import report_calls
+from actbench.activations.swapping.code_hashes import remember_code
 from actbench.activations.swapping.coordinates import (
     NO_VALUE,
     Coordinates,
@@ -37,6 +38,7 @@ ROUNDING = 0.01  # the relative change of saved coefficients that a cast or an a
 def prepare(activation: Activation, record: SwapRecord, basis: Tensor | None) -> None:
     """Sets the activation up to train in the coordinates of `basis`, and to store `record` in its state dict."""
     set_record(activation, record)
+    remember_code(activation, record.name)
     if record.takes_value:
         defer_until_value(activation)
     # Weight decay on the coordinates would pull towards the initial values, but in `try` it pulls towards zero.

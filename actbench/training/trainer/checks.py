@@ -43,7 +43,7 @@ def check_is_recipe(recipe: object) -> None:
 
 
 def check_trainer(trainer: Trainer, recipe: Recipe) -> None:
-    """Raises BadInput if the Trainer's precision, strategy, callbacks or `min_steps` conflict with the recipe."""
+    """Raises BadInput if the Trainer's precision, strategy, callbacks or step limits conflict with the recipe."""
     steps = budget_in_steps(recipe)
     if trainer.precision == "16-mixed":  # the gradients would be clipped while they are still scaled
         _refuse("Trainer(precision)", "16-mixed is not supported", "use bf16-mixed")
@@ -54,7 +54,14 @@ def check_trainer(trainer: Trainer, recipe: Recipe) -> None:
     if (trainer.min_steps or 0) > steps:
         _refuse("Trainer(min_steps)", f"the recipe's budget has only {steps} steps", "raise budget.steps")
     if trainer.max_steps > steps:
-        warn(trainer, f"training ends with the recipe's budget of {steps} steps, before max_steps={trainer.max_steps}")
+        message = f"the recipe's budget has only {steps} steps"
+        _refuse("Trainer(max_steps)", message, "raise budget.steps, or leave the argument out")
+    hardware = recipe.hardware
+    if hardware.precision != "auto" and PRECISIONS[hardware.precision] != trainer.precision:
+        hint = f'give Trainer(precision="{PRECISIONS[hardware.precision]}"), or set hardware.precision=auto'
+        _refuse("Trainer(precision)", f"is {trainer.precision}, but hardware.precision is {hardware.precision}", hint)
+    if hardware.deterministic and not torch.are_deterministic_algorithms_enabled():
+        _refuse("hardware.deterministic", "the Trainer does not follow this key", "give Trainer(deterministic=True)")
 
 
 def check_recipes_batches(trainer: Trainer) -> None:
@@ -72,10 +79,7 @@ def check_unused(trainer: Trainer) -> None:
 
 
 def check_epochs(trainer: Trainer, recipe: Recipe) -> None:
-    """Checks for arguments that refer to an epoch after the end of the budget.
-
-    Warns about `max_epochs`, and raises BadInput for the others.
-    """
+    """Raises BadInput for arguments that refer to an epoch after the end of the budget."""
     if math.isinf(trainer.num_training_batches) and not isinstance(trainer.train_dataloader, TrainingStream):
         return  # the length of an epoch is not known
     steps = budget_in_steps(recipe)
@@ -91,7 +95,7 @@ def check_epochs(trainer: Trainer, recipe: Recipe) -> None:
         if (getattr(saver, "every_n_epochs", None) or 0) > last:
             _refuse("ModelCheckpoint(every_n_epochs)", ending, "use every_n_train_steps")
     if trainer.max_epochs != DEFAULT_MAX_EPOCHS and (trainer.max_epochs or 0) > last:
-        warn(trainer, f"{ending}, before max_epochs={trainer.max_epochs} ({hint})")
+        _refuse("Trainer(max_epochs)", ending, hint)
 
 
 def check_groups(trainer: Trainer) -> None:
@@ -225,9 +229,7 @@ def warn_of_unused_keys(trainer: Trainer, model: nn.Module, recipe: Recipe) -> N
     hardware = recipe.hardware
     is_unused = {
         "hardware.device": hardware.device not in ("auto", trainer.strategy.root_device.type),
-        "hardware.precision": hardware.precision != "auto" and PRECISIONS[hardware.precision] != trainer.precision,
         "hardware.compile": hardware.compile == "always",
-        "hardware.deterministic": hardware.deterministic and not torch.are_deterministic_algorithms_enabled(),
         "hardware.strategy": hardware.strategy == "fsdp",
         "hardware.devices": hardware.processes not in (1, trainer.world_size),
         "hardware.checkpoint_activations": hardware.checkpoint_activations and not getattr(model, "recompute", False),

@@ -164,6 +164,23 @@ def test_a_new_process_restores_it_and_runs_a_users_file_only_if_that_is_trusted
     subprocess.run([sys.executable, "-c", LOAD], check=True, env=environment)
 
 
+def test_a_folder_names_no_home_folder_and_refuses_an_edited_function(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (file := tmp_path / "mine.py").write_text(MINE)
+    model, batch = build("gpt2")
+    actbench.swap(model, f"{file}:Act", from_scratch=True)
+    file.write_text(MINE.replace("sigmoid", "tanh"))  # while the model trains
+    model.save_pretrained(folder := tmp_path / "saved")
+
+    def restored(**trust):
+        return actbench.restore(AutoModelForCausalLM.from_pretrained(folder), folder, **trust)
+
+    assert "names: ~/mine.py:Act" in refusal(restored)
+    assert "has been edited" in refusal(restored, trust_code=True)
+    file.write_text(f"# a comment changes nothing\n{MINE}")
+    torch.testing.assert_close(logits(restored(trust_code=True), batch), logits(model, batch))
+
+
 @pytest.mark.slow
 def test_saved_coefficients_are_the_formulas_own_and_decide():
     model, _ = trained("by_hand")

@@ -118,7 +118,7 @@ def test_a_model_with_a_bare_stream_follows_the_recipe_and_resumes(file, capsys)
     first.fit(with_own_model(plan_run(file)), plan_run(file).stream)
     first.save_checkpoint("half.ckpt")
     module = with_own_model(plan_run(file))
-    Trainer(max_steps=100, **QUIET).fit(module, plan_run(file).stream, ckpt_path="half.ckpt")
+    Trainer(**QUIET).fit(module, plan_run(file).stream, ckpt_path="half.ckpt")
     assert "ends with the recipe's budget of 7 steps" in capsys.readouterr().err
     assert module.global_step == 7
     assert_same_weights(module, train(file))
@@ -153,8 +153,21 @@ def test_data_that_does_not_suit_the_recipe_is_refused_by_name(file):
 
 
 def test_keys_that_the_trainer_decides_itself_are_named(file, capsys):
-    fit(load_recipe(file, ["hardware={device: cuda, precision: bf16, compile: always}"]), max_steps=1)
-    assert "does not follow hardware.device, hardware.precision, hardware.compile\n" in capsys.readouterr().err
+    fit(load_recipe(file, ["hardware={device: cuda, compile: always}"]), max_steps=1)
+    assert "does not follow hardware.device, hardware.compile\n" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("changes", "arguments", "remedy"),
+    [
+        (["hardware.precision=bf16"], {}, 'Trainer(precision="bf16-mixed")'),
+        (["hardware.deterministic=true"], {}, "Trainer(deterministic=True)"),
+        ([], {"max_steps": 8}, "raise budget.steps"),
+        ([], {"max_epochs": 2}, "budget.steps sets the length"),
+    ],
+)
+def test_a_trainer_that_would_train_something_else_is_refused(file, changes, arguments, remedy):
+    assert remedy in refusal(fit, load_recipe(file, changes), **arguments)
 
 
 def test_a_step_that_is_not_finite_is_not_taken(file):

@@ -114,12 +114,6 @@ def test_a_setting_is_followed_and_the_last_step_saved_or_it_is_refused(recipe, 
     assert have_same_weights(module, plain) == (module.global_step == 7)
 
 
-@pytest.mark.slow
-def test_more_epochs_than_the_budget_has_are_named(recipe, plain, capsys):
-    assert have_same_weights(fit(recipe, max_epochs=3, barebones=True), plain)
-    assert "in epoch 1, before max_epochs=3" in capsys.readouterr().err
-
-
 def test_the_quickest_trial_needs_no_whole_step(recipe):
     assert fit(recipe, fast_dev_run=True).global_step == 1
 
