@@ -1,12 +1,15 @@
-"""Scores answers that need no model on GLUE and SQuAD, for the manual to show beside a model's scores.
+"""Scores model-free baselines on GLUE and SQuAD, which the manual shows next to the models' scores.
 
     python scripts/baselines.py RUN/tokenizer.json GLUE SQUAD docs/results/record/task-baselines.csv
 
-RUN is the folder of the README's BERT. `constant` gives every example the commonest label of the training set.
-`overlap` judges a pair of texts by how many of their distinct words or tokens they share. Of six ways to measure that,
-it takes the best on the training set, and for a class the threshold that is most often right there.
-On SQuAD it takes the sentence that has the most of the question's words, and answers with that sentence's longest
-stretch of other words. All scores are on the development sets.
+RUN is the folder of the README's BERT. All scores are on the development sets.
+
+`constant` predicts the most frequent label of the training set for every example.
+
+`overlap` predicts from the number of distinct words or tokens that two texts share. It uses whichever of six overlap
+measures scores best on the training set and, for classification, the threshold with the highest training accuracy.
+On SQuAD, it finds the sentence that contains the most words of the question, and answers with that sentence's longest
+span of words that are not in the question.
 """
 
 import re
@@ -31,7 +34,10 @@ def words_of(text: str) -> list[str]:
 
 
 def overlaps(examples: Sequence[Example], tokenizer: Tokenizer) -> np.ndarray:
-    """For words and for tokens, the share of each text that the other has too, and the Jaccard index, (6, N)."""
+    """Returns six overlap measures for N examples, (6, N).
+
+    For words and for tokens, they are the fraction of each text that is also in the other, and the Jaccard index.
+    """
 
     def tokens_of(text: str) -> list[str]:
         return list(tokenizer.encode(text, add_special_tokens=False).tokens)
@@ -58,7 +64,7 @@ def commonest(labels: np.ndarray) -> float:
 
 
 def classifier(shares: np.ndarray, labels: np.ndarray) -> Callable[[np.ndarray], np.ndarray]:
-    """Gives the shares on each side of a threshold the commonest label of the training examples there."""
+    """Fits a decision stump, which predicts the most frequent training label on each side of the best threshold."""
     rules = []
     for threshold in np.unique(shares)[1:]:
         is_above = shares >= threshold
@@ -70,7 +76,7 @@ def classifier(shares: np.ndarray, labels: np.ndarray) -> Callable[[np.ndarray],
 
 
 def by_overlap(data: TaskData[Example], examples: Sequence[Example], tokenizer: Tokenizer) -> np.ndarray:
-    """The answers to `examples` of the measure that scores best on the training set."""
+    """Returns predictions for `examples` from the overlap measure that scores best on the training set."""
     labels = labels_of(data.train)
     candidates = []
     for in_training, in_examples in zip(overlaps(data.train, tokenizer), overlaps(examples, tokenizer), strict=True):
@@ -95,7 +101,7 @@ def rows(data: TaskData[Example], tokenizer: Tokenizer) -> list[dict[str, object
     return results
 
 
-def beside_shared_words(question: Question) -> str:
+def answer_by_overlap(question: Question) -> str:
     asked = set(words_of(question.text))
     sentences = [words_of(sentence) for sentence in re.split(r"(?<=[.!?])\s+", question.context)]
     sentence = max(sentences, key=lambda words: len(asked.intersection(words)))
@@ -106,13 +112,13 @@ def beside_shared_words(question: Question) -> str:
 
 def squad_row(data: TaskData[Question]) -> dict[str, object]:
     (questions,) = data.evaluation.values()
-    scores = squad_v1(questions, {question.id: beside_shared_words(question) for question in questions})
+    scores = squad_v1(questions, {question.id: answer_by_overlap(question) for question in questions})
     return {"task": data.task.name, "subset": data.facts["subset"], "baseline": "overlap", "score": scores["f1"]}
 
 
 if __name__ == "__main__":
     tokenizer_file, glue, squad, table = map(Path, sys.argv[1:])
-    its_tokenizer = Tokenizer.from_file(str(tokenizer_file))
-    all_rows = [row for task in GROUPS["raft"] for row in rows(load_glue(task, glue), its_tokenizer)]
+    run_tokenizer = Tokenizer.from_file(str(tokenizer_file))
+    all_rows = [row for task in GROUPS["raft"] for row in rows(load_glue(task, glue), run_tokenizer)]
     all_rows.append(squad_row(load_squad("squad", squad)))
     pd.DataFrame(all_rows).to_csv(table, index=False, float_format="%.4f")

@@ -1,4 +1,4 @@
-"""Builds the manual as a site with search, from the Markdown as it stands in the repository. A broken link fails it.
+"""Builds the manual's Markdown files into a searchable site. A broken link fails the build.
 
     python scripts/build_site.py site
 
@@ -17,14 +17,15 @@ from sphinx.application import Sphinx
 from actbench import __version__
 
 ROOT = Path(__file__).parents[1]
-CONTENTS = {  # the pages by their part of the sidebar
+CONTENTS = {  # sidebar section -> its pages
     "Guides": [
         *("docs/tutorial", "docs/install", "docs/try", "docs/your-own-activation", "docs/swap"),
         *("docs/verdict", "docs/python"),
         *("docs/text", "docs/recipes", "docs/studies", "docs/tasks", "docs/runs", "docs/attention", "docs/scaling-out"),
     ],
     "Evidence": [
-        *("docs/results", "docs/results/raft", "docs/results/polycom", "docs/results/gates"),
+        *("docs/results", "docs/results/raft", "docs/results/raft-details"),
+        *("docs/results/polycom", "docs/results/polycom-details", "docs/results/gates"),
         *("docs/statistics", "docs/speed"),
         *("recipes/raft/README", "recipes/polycom/README"),
     ],
@@ -52,33 +53,33 @@ SETTINGS = {
     "extensions": ["myst_parser", "build_site"],
     "myst_enable_extensions": ["dollarmath"],
     "myst_heading_anchors": 4,
-    "smartquotes": False,  # they would turn --against into a dash
+    "smartquotes": False,  # smart quotes would turn --against into a dash
 }
 
 
 def setup(app: Sphinx) -> dict[str, Any]:
-    """Sphinx calls this, because this file is among its extensions."""
+    """Registers the hooks. Sphinx calls this function, because SETTINGS lists this file as an extension."""
     app.connect("source-read", _add_contents)
     app.add_html_math_renderer("mathml", (_write_mathml, None), (_write_mathml, None))
     return {"parallel_read_safe": True}
 
 
 def _add_contents(app: Sphinx, page: str, source: list[str]) -> None:
-    """Gives the README the sidebar's entries, which would be clutter in the repository."""
+    """Appends the sidebar's toctrees to the README at build time, so that they do not clutter the file itself."""
     if page == "README":
         for caption, pages in CONTENTS.items():
             source[0] += "\n".join(["\n```{toctree}", ":hidden:", f":caption: {caption}", *pages, "```\n"])
 
 
 def _write_mathml(translator: Any, node: nodes.Element) -> None:
-    """Browsers draw MathML themselves. Sphinx's own renderer would load MathJax from the network."""
+    """Writes a formula as MathML, which browsers render natively. Sphinx's default loads MathJax from the network."""
     display = "block" if isinstance(node, nodes.math_block) else "inline"
     translator.body.append(convert(node.astext(), display=display))
     raise nodes.SkipNode
 
 
 def build(folder: Path) -> bool:
-    """Builds the site anew, and returns whether there was no warning."""
+    """Builds the site from scratch. Returns True if there were no warnings."""
     app = Sphinx(
         ROOT,
         None,
@@ -98,5 +99,5 @@ def build(folder: Path) -> bool:
 if __name__ == "__main__":
     site = Path(sys.argv[1])
     if not build(site):
-        sys.exit("the manual has faults: see above")
+        sys.exit("the site did not build cleanly: see the warnings above")
     print(f"open {site / 'index.html'}")

@@ -29,13 +29,13 @@ def write(folder: Path) -> None:
 
 
 def write_spellings() -> None:
-    """Writes the file from which figures and LaTeX take each activation's spelling."""
+    """Writes the file from which figures and LaTeX tables take each activation's display name."""
     spellings = {name: get(name).spelling for name in available() if distribution(name) is None}
     write_text(SPELLINGS_FILE, json.dumps(spellings, indent=2, ensure_ascii=False) + "\n")
 
 
 def catalogue() -> list[Description]:
-    """The built-in activations by family and name; families without coefficients come first."""
+    """Returns the built-in activations, sorted by family and name. Families with a fixed activation come first."""
     built_in = [describe(name) for name in available() if distribution(name) is None]
     fixed = {activation.family for activation in built_in if not activation.count}
     return sorted(built_in, key=lambda activation: (activation.family not in fixed, activation.family, activation.name))
@@ -50,7 +50,7 @@ def page(activations: Sequence[Description]) -> str:
 
 
 def draw(name: str, path: Path) -> None:
-    """The activation's graph on [-4, 4], legible on a light and on a dark page."""
+    """Plots the activation on [-4, 4], in colours that are legible on a light and on a dark page."""
     x, y = graph(name)
     with style():
         figure = Figure(figsize=(3.6, 2.4), facecolor="none", layout="constrained")

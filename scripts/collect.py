@@ -2,9 +2,9 @@
 
     python scripts/collect.py runs docs/results/record/rebased-runs.csv
 
-A second table, if one is named, gets their fine-tunings, evaluations and analyses, with a column for each measure.
-A table whose name ends in -curves.csv gets the functions that those runs have learned, and nothing else.
-Rows that the table has already stay, so a long study can be collected bit by bit, and from several machines.
+An optional second table receives the downstream jobs (fine-tuning, evaluation and analysis), with a column per metric.
+A table whose name ends in -curves.csv receives only the activation functions that the runs learned.
+Existing rows are kept, so a long study can be collected incrementally, and from several machines.
 """
 
 import sys
@@ -27,7 +27,7 @@ from actbench.store.findings import UnitsFindings
 
 
 def pretraining_row(run: Run, activation: str) -> dict[str, object]:
-    """`activation` is its label, as a report names it."""
+    """Returns the row of a pre-training run. `activation` is the run's label in a report."""
     return {
         "run": run.id,
         "model": run.recipe.name,
@@ -45,7 +45,7 @@ def pretraining_row(run: Run, activation: str) -> dict[str, object]:
 
 
 def finetuning_row(run: Run) -> dict[str, object]:
-    """`moved` is the largest change of any layer's function on [-3, 3]."""
+    """Returns the row of a fine-tuning run. `moved` is the largest change of any layer's function on [-3, 3]."""
     changes = [abs(curve.final - curve.initial)[IN_RANGE].max() for curve in slot_curves(run) if curve.learnable]
     scores = next(iter(run.scores.values()))  # on the first development set
     return {
@@ -65,7 +65,7 @@ def finetuning_row(run: Run) -> dict[str, object]:
 
 
 def measurement_row(run: Run) -> dict[str, object]:
-    """An evaluation or an analysis. Its `task` does not depend on where the data lay, and its `score` is a fraction."""
+    """Returns the row of an evaluation or analysis. `task` is independent of the data's path; `score` is a fraction."""
     values = values_of(run)
     task = run.task or run.info.get("analysis", {}).get("name") or text_name(run.info["data"]["text"])
     row = {**_of_parent(run), "activation": label(run, optimizer=False), "task": task, "data": run.info["data"]["hash"]}
@@ -84,7 +84,7 @@ def measurement_row(run: Run) -> dict[str, object]:
 
 
 def curve_rows(run: Run) -> list[dict[str, object]]:
-    """A row for each function that has learned, with its values on [-3, 3]."""
+    """Returns a row for each trainable activation of the run, with its final values on [-3, 3]."""
     points = [f"{x:.1f}" for x in X[POINTS]]
     rows = []
     for curve in slot_curves(run):
@@ -100,7 +100,7 @@ def _of_parent(run: Run) -> dict[str, object]:
 
 
 def collect(folder: Path, table: Path, follow_up_table: Path | None = None) -> None:
-    """Collects the pre-training runs or, if the folder has none, the fine-tunings of published models."""
+    """Collects the pre-training runs or, if the folder has none, the fine-tuning runs of published models."""
     finished = [run for run in list_runs(folder) if run.status == "finished"]
     pretrained = [run for run in finished if run.measure == "pretrain"]
     if table.name.endswith("-curves.csv"):

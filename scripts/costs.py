@@ -11,12 +11,12 @@ from actbench.trial import ladder, settings
 
 LARGE_RECIPES = ("small/bert", "small/gpt", "raft/paper/pretrain-bert-raf", "polycom/dense-paper", "polycom/moe-paper")
 BERT_VOCABULARY = 30522  # of the vocab.txt that RAFT's recipe names
-PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # as scaling-out.md states them
-MODEST_TFLOPS, MODEST_BYTES, RUNS_OF_RUNG = 25, 10 * 2**30, 18  # as try.md states them
+PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # scaling-out.md quotes these
+MODEST_TFLOPS, MODEST_BYTES, RUNS_PER_SIZE = 25, 10 * 2**30, 18  # try.md quotes these
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     text = f"| parameters | tokens | FLOPs | {' | '.join(PEAK_TFLOPS)} |\n|---|---:|---:|---:|---:|---:|\n"
     for name in LARGE_RECIPES:
         counts = counts_of(name)
@@ -29,17 +29,17 @@ def tables() -> dict[str, str]:
 
 
 def _ladder() -> str:
-    """Each rung's size, and for a GPU rung what one function against GELU takes on a modest card."""
+    """The model sizes of `try --ladder`, and the cost of comparing one activation with GELU on a modest GPU."""
     text = "| recipe | parameters | tokens | GPU memory | GPU hours | disk | download |\n|---|---|" + "---:|" * 6 + "\n"
     for rung, file in enumerate((settings.LONG_DECODERS["muon"], *settings.HIGHER_RUNGS), start=1):
         recipe, counts = load_recipe(file), counts_of(str(file))
         fetched = getattr(recipe.corpus, "max_tokens", None) or 0
-        disk = RUNS_OF_RUNG * footprint.STORED_BYTES * counts["parameters"] + ladder.packing_bytes(recipe, fetched)
-        memory, hours, download = "for a CPU", "", "none"
+        disk = RUNS_PER_SIZE * footprint.STORED_BYTES * counts["parameters"] + ladder.packing_bytes(recipe, fetched)
+        memory, hours, download = "runs on a CPU", "", "none"
         if rung > ladder.CPU_RUNGS:
-            needs = [footprint.memory_bytes(recipe, "bf16", pieces) for pieces in footprint.possible_oom_splits(recipe)]
+            needs = [footprint.memory_bytes(recipe, "bf16", splits) for splits in footprint.possible_oom_splits(recipe)]
             memory = f"{max(need for need in needs if need <= MODEST_BYTES) / 2**30:.1f} GiB"
-            hours = f"{RUNS_OF_RUNG * counts['flops'] / (UTILISATION * MODEST_TFLOPS * 1e12) / 3600:.0f}"
+            hours = f"{RUNS_PER_SIZE * counts['flops'] / (UTILISATION * MODEST_TFLOPS * 1e12) / 3600:.0f}"
             download = f"{ladder.text_bytes(recipe, fetched) / 1e9:.1f} GB"
         size_cells = f"{rung} | `{file}` | {count(counts['parameters'])} | {count(counts['tokens'])}"
         text += f"| {size_cells} | {memory} | {hours} | {disk / 1e9:.2g} GB | {download} |\n"
@@ -48,7 +48,7 @@ def _ladder() -> str:
 
 @cache
 def counts_of(name: str, *changes: str) -> dict[str, int]:
-    """A shipped recipe's parameters, and the steps, tokens and FLOPs of its whole training."""
+    """Returns a built-in recipe's parameter counts, and the steps, tokens and FLOPs of its whole training."""
     recipe = load_recipe(FOLDER / f"{name}.yaml", changes)
     vocabulary = BERT_VOCABULARY if recipe.tokenizer.file else recipe.tokenizer.vocab_size
     counts = size(recipe.model, vocabulary, recipe.batch.length)
@@ -58,5 +58,5 @@ def counts_of(name: str, *changes: str) -> dict[str, int]:
 
 
 def seconds(name: str, card: str) -> float:
-    """The estimated time of a recipe on one such card."""
+    """Returns the estimated training time of a recipe on one GPU of the type `card`."""
     return counts_of(name)["flops"] / (UTILISATION * PEAK_TFLOPS[card] * 1e12)

@@ -1,4 +1,4 @@
-"""The tables and the figure that hold the runs of `try` against others' long trainings."""
+"""The tables and the figure that compare the results of `try` with published results from larger models."""
 
 from functools import cache
 
@@ -10,17 +10,17 @@ from actbench.report.figures.colours import MUTED
 from actbench.report.figures.drawing import save, style
 from actbench.report.numbers import count
 
-LENGTHS = {"first look": "gpt-quiet", "long runs": "gpt-lasting"}  # each one's model
-MARKERS = {"first look": ("o", "#bbbbbb"), "long runs": ("o", "#0072b2"), "published": ("x", "black")}
+LENGTHS = {"short runs": "gpt-quiet", "long runs": "gpt-lasting"}  # label -> model
+MARKERS = {"short runs": ("o", "#bbbbbb"), "long runs": ("o", "#0072b2"), "published": ("x", "black")}
 AT_57M = "gongyisheng/pretrain"
-# The published differences against which the study `length` stated its test, by their source.
+# The published differences, by source, on which the study `length` pre-registered its criteria.
 OF_LENGTH = {
     AT_57M: ["relu", "silu", "gelu", "bilinear", "reglu", "swiglu"],
     "vukrosic at 6000 steps": ["square", "leaky_relu2"],
     "PolyCom": ["poly_norm"],
     "xIELU at 1.1 B": ["xielu"],
 }
-IN_PILOT = {  # the functions that the pilot of the length trained, with their titles
+IN_PILOT = {  # the activations in the pilot that chose the training length of `try`, with their titles
     "relu2": "ReLU²",
     "relu": "ReLU",
     "silu": "SiLU",
@@ -36,7 +36,7 @@ IN_PILOT = {  # the functions that the pilot of the length trained, with their t
     "poly_relu": "PolyReLU",
     "xielu": "xIELU",
 }
-UNSEEN = {
+UNSEEN = {  # the activations that had no influence on that choice
     "geglu": "GEGLU",
     "leaky_relu": "leaky ReLU",
     "leaky_relu2 (slope=0.01)": "leaky ReLU(0.01)²",
@@ -57,8 +57,8 @@ TITLES = IN_PILOT | UNSEEN
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
-    return {"published by": _by_source(), "mean error in nats": _by_length()}
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
+    return {"published by": _by_source(), "mean absolute error, nats": _by_length()}
 
 
 def published() -> pd.DataFrame:
@@ -71,31 +71,32 @@ def _by_source() -> str:
     rows = published().copy()
     rows["error"] = (rows["activation"].map(means) - rows["against"].map(means) - rows["published"]).abs()
     rows["disagreement"] = [_disagreement(row.source, row.activation, row.against) for row in rows.itertuples()]
-    text = f"| parameters | pairs | our error | guessing zero | other sources |\n|---|{'---:|' * 5}\n"
+    text = "| parameters | differences | error of `try` | error of predicting 0 | error of other sources |\n"
+    text += f"|---|{'---:|' * 5}\n"
     for source, of_source in rows.groupby("source", sort=False):
         size = of_source["parameters"].iloc[0]
         text += f"| {source} | {'' if pd.isna(size) else count(int(size))} | {_errors(of_source)} |\n"
     unseen = rows[rows["activation"].isin(UNSEEN)]
     text += f"| **all** | | {_errors(rows)} |\n"
-    return f"{text}| functions that had no part in the choice of `try`'s length | | {_errors(unseen)} |\n"
+    return f"{text}| activations not used to choose `try`'s training length | | {_errors(unseen)} |\n"
 
 
 def _errors(rows: pd.DataFrame) -> str:
-    """The cells of these published differences: their number, and three mean absolute errors."""
+    """Returns the table cells for these published differences: their count, and three mean absolute errors."""
     means = [rows[column].abs().mean() for column in ("error", "published", "disagreement")]
     return " | ".join([str(len(rows)), *("" if pd.isna(mean) else f"{mean:.4f}" for mean in means)])
 
 
-def _disagreement(source: str, name: str, rival: str) -> float:
-    """How far the other sources that trained both functions are from this one, on average. NaN if there is none."""
+def _disagreement(source: str, name: str, baseline: str) -> float:
+    """Returns the mean absolute error of the other sources that trained both activations. NaN if there is none."""
     losses = _losses_by_source()
-    differences = losses[name] - losses[rival]
+    differences = losses[name] - losses[baseline]
     return (differences.drop(source) - differences[source]).abs().mean()
 
 
 @cache
 def _losses_by_source() -> pd.DataFrame:
-    """A row for each source, with each function's loss above that of the source's baseline."""
+    """Returns a row for each source, with each activation's loss minus the loss of that source's baseline."""
     losses = published().pivot(index="source", columns="activation", values="published")
     for row in published().itertuples():
         losses.loc[row.source, row.against] = 0.0
@@ -104,20 +105,21 @@ def _losses_by_source() -> pd.DataFrame:
 
 @cache
 def _of_length() -> pd.DataFrame:
-    """A row for each difference of the study `length`, with our mean at each length."""
+    """Returns a row for each difference in OF_LENGTH, with our mean in the short runs and in the long runs."""
     wanted = [(source, name) for source, names in OF_LENGTH.items() for name in names]
     table = published().set_index(["source", "activation"]).loc[wanted].reset_index()
     table.index = table["activation"].map(TITLES) + " minus " + table["against"].map(TITLES)
     for length, model in LENGTHS.items():
-        tests = [tested_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
-        table[length] = [test.difference.mean for test in tests]
+        findings = [tested_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
+        table[length] = [finding.difference.mean for finding in findings]
     return table
 
 
 def _by_length() -> str:
     table = _of_length()
-    text = "| first look | long runs | guessing zero |\n|---|---:|---:|---:|\n"
-    for against, name in {"relu2": "eight functions against ReLU²", "swiglu": "two against SwiGLU"}.items():
+    text = "| short runs | long runs | predicting 0 |\n|---|---:|---:|---:|\n"
+    titles = {"relu2": "eight activations against ReLU²", "swiglu": "two activations against SwiGLU"}
+    for against, name in titles.items():
         rows = table[table["against"] == against]
         errors = [rows[length] - rows["published"] for length in LENGTHS] + [rows["published"]]
         text += f"| {name} | {' | '.join(f'{error.abs().mean():.4f}' for error in errors)} |\n"
@@ -125,17 +127,17 @@ def _by_length() -> str:
 
 
 def draw() -> None:
-    """Draws images/length.svg: how each difference moves from the first look to the long runs."""
+    """Draws images/length.svg: each difference in the short runs, in the long runs, and as published."""
     table = _of_length()
     with style():
         figure = Figure(figsize=(6.4, 3.6), layout="constrained")
         axes = figure.subplots()
         axes.axvline(0, color=MUTED, linewidth=0.9)
-        axes.hlines(table.index, table["first look"], table["long runs"], color="#bbbbbb", linewidth=1)
+        axes.hlines(table.index, table["short runs"], table["long runs"], color="#bbbbbb", linewidth=1)
         for column, (marker, colour) in MARKERS.items():
             axes.plot(table[column], table.index, marker, color=colour, label=column)
         axes.invert_yaxis()
         axes.grid(visible=False, axis="y")
-        axes.set_xlabel("difference of held-out losses in nats; left is better")
+        axes.set_xlabel("Δ validation loss in nats (below 0 is a gain)")
         figure.legend(loc="outside upper center", ncols=3)
     save(figure, RESULTS.parents[1] / "images" / "length.svg")

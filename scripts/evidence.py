@@ -1,7 +1,7 @@
-"""Every test that we have made, as one row each: docs/results/tests.csv. It is computed from the rows of the runs.
+"""Computes docs/results/tests.csv, which has a row for each of our experiments, from the published runs.
 
-A test is one activation against another, in one model and in one measure, paired by seed. No row is corrected for the
-others: pooled.py draws the verdicts from all of them together.
+An experiment compares two activations in one model and on one metric, with runs paired by seed. No row is corrected
+for multiple comparisons. pooled.py combines the rows into a verdict for each claim.
 """
 
 import re
@@ -30,13 +30,14 @@ from actbench.report.quantities import WORDINGS
 
 FILE = RESULTS.parent / "tests.csv"
 LOSS, SHAPES = "validation loss", "share of the shapes' variance between layers"
-ON_TASKS_THAT_COUNT = "score on the tasks that count"
-LONG_TOKENS, LONG_STEPS = 15, 1900  # a long test has at least so many tokens a parameter, and so many steps
+ON_SENSITIVE_TASKS = "score on the tasks that count"  # as tests.csv names the tasks that are sensitive to pre-training
+LONG_TOKENS, LONG_STEPS = 15, 1900  # the minimum tokens per parameter and steps of a long experiment
 TUTORIALS_MODEL = "the tutorial's LLaMA"
-AT_GELUS_RATE = " (gelu's rate)"
-STALLS = "a BERT without a local start may stall"
-OTHER_PRECISION = "no true pairs: RAF's runs had bf16, and GELU's fp32"
-# These are tested wherever a model has both, besides each activation against its study's baseline.
+AT_GELUS_LR = " (gelu's rate)"
+STALLS = "a BERT without local-attention init may stall on a loss plateau"
+ONE_CHECKPOINT = "pairs of fine-tuning runs from one checkpoint"
+OTHER_PRECISION = "not properly paired: RAF ran in bf16, and GELU in fp32"
+# Each activation is compared with its study's baseline. These pairs are also compared wherever a model has both.
 USUAL_PAIRS = [
     *((name, "gelu") for name in ("raf", "poly_norm", "poly_relu", "swiglu")),
     *((name, "swiglu") for name in ("raf", "poly_norm", "poly_relu")),
@@ -50,10 +51,11 @@ MEASURED: tuple[Quantity, ...] = (
 
 
 @dataclass(frozen=True)
-class Test:
-    """`estimate` is the activation minus its rival. A `remark` says why the test is not pooled.
+class PairedExperiment:
+    """A comparison of `activation` with the baseline `against`. `estimate` is the activation minus the baseline.
 
-    `by_seed` has each pair's difference of validation losses, so that tests which share their seeds can be merged.
+    A `remark` excludes the experiment from pooling, and gives the reason. `by_seed` has each pair's difference in
+    validation loss, so that experiments with the same seeds can be merged.
     """
 
     activation: str
@@ -68,45 +70,55 @@ class Test:
     runs: tuple[str, ...] = ()
     remark: str = ""
     fails_control: bool = False
-    p_value: float | None = None  # where it is not that of the estimate
+    p_value: float | None = None  # set if the p-value does not come from the estimate's t-test
     by_seed: Mapping[int, float] = field(default_factory=dict)
 
     @property
     def is_long(self) -> bool:
         return self.trains_at_least(LONG_TOKENS, LONG_STEPS)
 
-    def trains_at_least(self, tokens_a_parameter: float, steps: int) -> bool:
-        """False where the set-up is not known."""
+    def trains_at_least(self, tokens_per_parameter: float, steps: int) -> bool:
+        """Whether the runs reach both minimums. False if the set-up is unknown."""
         if self.setup is None:
             return False
-        return self.setup.tokens_a_parameter >= tokens_a_parameter and self.setup.steps >= steps
+        return self.setup.tokens_a_parameter >= tokens_per_parameter and self.setup.steps >= steps
 
 
 @cache
-def all_tests() -> list[Test]:
-    """A test whose runs stand in two files counts once."""
-    tests = [test for source in SOURCES for test in chain(_of_losses(source), _of_follow_ups(source))]
-    unique = {(test.measure, test.runs, test.activation): test for test in reversed(tests)}
+def all_experiments() -> list[PairedExperiment]:
+    """Returns all experiments. An experiment whose runs are in two files is listed once."""
+    experiments = [experiment for source in SOURCES for experiment in chain(_of_losses(source), _of_follow_ups(source))]
+    unique = {(each.measure, each.runs, each.activation): each for each in reversed(experiments)}
     stated = chain(_stated_in_raft_tasks(), _stated_in_polycom_claims())
-    others = chain(_of_shapes(), stated, _of_changes(tests), _of_published_models(), _without_runs())
+    others = chain(_of_shapes(), stated, _of_changes(experiments), _of_published_models(), _without_runs())
     return [*reversed(unique.values()), *others]
 
 
 def as_csv() -> str:
-    """The tidy table."""
+    """Returns the content of tests.csv."""
     rows = []
-    for test in all_tests():
-        row: dict[str, object] = {"activation": test.activation, "against": test.against, "measure": test.measure}
-        row |= {"difference": test.estimate.mean, "standard_error": test.estimate.error, "pairs": test.pairs}
-        row |= {"p": test.p_value or test.estimate.p_value, "long": test.is_long, "fails_control": test.fails_control}
-        row |= {"not_pooled": test.remark, "source": test.source, "model": test.model}
-        row |= test.setup._asdict() if test.setup else {}
-        rows.append(row | {"text": test.text, "runs": " ".join(test.runs)})
+    for experiment in all_experiments():
+        row: dict[str, object] = {
+            "activation": experiment.activation,
+            "against": experiment.against,
+            "measure": experiment.measure,
+            "difference": experiment.estimate.mean,
+            "standard_error": experiment.estimate.error,
+            "pairs": experiment.pairs,
+            "p": experiment.p_value or experiment.estimate.p_value,
+            "long": experiment.is_long,
+            "fails_control": experiment.fails_control,
+            "not_pooled": experiment.remark,
+            "source": experiment.source,
+            "model": experiment.model,
+        }
+        row |= experiment.setup._asdict() if experiment.setup else {}
+        rows.append(row | {"text": experiment.text, "runs": " ".join(experiment.runs)})
     return str(pd.DataFrame(rows).convert_dtypes().to_csv(index=False, float_format="%.4g", lineterminator="\n"))
 
 
 def _pairs(source: Source, model: str, labels: Iterable[str]) -> list[Pair]:
-    """Each activation with its study's baseline, the study's further comparisons, and the usual pairs."""
+    """Returns the pairs to compare: USUAL_PAIRS, each activation with its baseline, and the study's `comparisons`."""
     present, study = sorted(set(labels)), source.files[0]
     baseline = study.get("baselines", {}).get(model, study.get("baseline", "gelu"))
     pairs = [pair for pair in USUAL_PAIRS if set(pair) <= set(present)]
@@ -120,33 +132,36 @@ def _pairs(source: Source, model: str, labels: Iterable[str]) -> list[Pair]:
     return list(unique.values())
 
 
-def _test(source: Source, model: str, pair: Pair, measure: str, difference: Difference, rows: pd.DataFrame) -> Test:
+def _experiment(
+    source: Source, model: str, pair: Pair, measure: str, difference: Difference, rows: pd.DataFrame
+) -> PairedExperiment:
     setup = source.setup(model)
     remark = source.remark or (STALLS if (setup.kind, setup.start) == (BERT, "plain") else "")
     runs = tuple(sorted(rows[rows["activation"].isin(pair)]["run"]))
-    return Test(
+    return PairedExperiment(
         *pair, measure, difference.estimate, difference.pairs, source.name, model, setup, source.text, runs, remark
     )
 
 
-def _of_losses(source: Source) -> Iterator[Test]:
+def _of_losses(source: Source) -> Iterator[PairedExperiment]:
     runs = pd.concat(read_rows(f"{name}-runs") for name in (source.name, *source.more)).drop_duplicates("run")
     runs = runs[runs["seed"] != GRID_SEED]
-    if not source.remark:  # RAFT has a RAF in the pooler too, which pre-training does not reach
+    if not source.remark:  # a RAF in the pooler, as in RAFT, has no effect on pre-training
         runs["activation"] = runs["activation"].map(lambda label: re.sub(r"^raf \(pooler .*", "raf", label))
     for model, rows in runs.groupby("model"):
-        if model.endswith(AT_GELUS_RATE):  # only the gates ran again, so their partners are the model's other runs
-            first = runs[runs["model"] == model.removesuffix(AT_GELUS_RATE)]
+        if model.endswith(AT_GELUS_LR):  # only gated activations were rerun; pair them with the original runs
+            first = runs[runs["model"] == model.removesuffix(AT_GELUS_LR)]
             rows = pd.concat([rows, first[~first["activation"].isin(rows["activation"])]])
         losses = rows.pivot(index="seed", columns="activation", values="validation_loss")
         for pair in _pairs(source, model, losses.columns):
             finding = finding_by_seed(*(dict(losses[label].dropna()) for label in pair))
             paired_rows = rows[rows["seed"].isin(list(finding.by_seed))]
-            yield replace(_test(source, model, pair, LOSS, finding.difference, paired_rows), by_seed=finding.by_seed)
+            experiment = _experiment(source, model, pair, LOSS, finding.difference, paired_rows)
+            yield replace(experiment, by_seed=finding.by_seed)
 
 
-def _of_follow_ups(source: Source) -> Iterator[Test]:
-    """A test for each measure of each task or text, and for their means."""
+def _of_follow_ups(source: Source) -> Iterator[PairedExperiment]:
+    """Yields the experiments on downstream jobs: one for each metric of each task or corpus, and for their means."""
     file = {"raft-local": "raft-local-finetuning-runs"}.get(source.name, f"{source.name}-follow-ups")
     if not (RESULTS / f"{file}.csv").exists():
         return
@@ -162,7 +177,7 @@ def _of_follow_ups(source: Source) -> Iterator[Test]:
 
 def _of_measure(
     source: Source, model: str, quantity: Quantity, examples: str, all_rows: pd.DataFrame
-) -> Iterator[Test]:
+) -> Iterator[PairedExperiment]:
     rows, study = all_rows[all_rows["model"] == model], source.files[0]
     results = {label: results_of(of_label, quantity) for label, of_label in rows.groupby("activation")}
     of_control = all_rows[all_rows["model"] == study.get("controls", {}).get(model)]
@@ -173,19 +188,19 @@ def _of_measure(
             shorter = finding_on_tasks(results_of(of_control, quantity), results[study["baseline"]], tasks).difference
             fails_control = not ControlTest("", quantity, shorter).is_passed
         for pair in _pairs(source, model, results):
-            treatment, rival = (results[label] for label in pair)
-            if set(tasks) <= treatment.keys() & rival.keys():
-                difference = _difference(treatment, rival, tasks, has_draws=examples not in ("", "all"))
-                test = _test(source, model, pair, measure, difference, rows[rows["task"].isin(tasks)])
-                yield replace(test, fails_control=fails_control)
+            treatment, baseline = (results[label] for label in pair)
+            if set(tasks) <= treatment.keys() & baseline.keys():
+                difference = _difference(treatment, baseline, tasks, has_subsets=examples not in ("", "all"))
+                experiment = _experiment(source, model, pair, measure, difference, rows[rows["task"].isin(tasks)])
+                yield replace(experiment, fails_control=fails_control)
 
 
 def _subjects(tasks: Sequence[str], quantity: Quantity) -> dict[str, list[str]]:
-    """The tasks behind each measure's name."""
+    """Maps each value of the column `measure` to the tasks that it averages."""
     noun = WORDINGS[quantity].noun
     if quantity not in ("score", "loss", "bits_per_byte"):
         return {noun: list(tasks)}
-    tasks = [task for task in tasks if task != "rank"]  # its "score" is no task's, and the ranks have their own tests
+    tasks = [task for task in tasks if task != "rank"]  # an analysis, not a task; ranks are compared separately
     subjects = {f"{noun} on {task}": [task] for task in tasks}
     averaged = [task for task in tasks if task != "squad"]
     if len(averaged) > 2:
@@ -193,84 +208,98 @@ def _subjects(tasks: Sequence[str], quantity: Quantity) -> dict[str, list[str]]:
     return subjects
 
 
-def _difference(treatment: Results, rival: Results, tasks: Sequence[str], *, has_draws: bool) -> Difference:
-    """Where all pairs share a few draws of the examples, those draws are the independent units if they vary more."""
-    over_seeds = finding_on_tasks(treatment, rival, tasks).difference
-    if not has_draws or len(shared_draws(rival[tasks[0]])) < 2:
+def _difference(treatment: Results, baseline: Results, tasks: Sequence[str], *, has_subsets: bool) -> Difference:
+    """Returns the paired difference, with the pre-training seeds as the independent units.
+
+    If all pairs share a few random subsets of the training examples, and the subsets give the larger standard error,
+    the subsets are the units instead.
+    """
+    over_seeds = finding_on_tasks(treatment, baseline, tasks).difference
+    if not has_subsets or len(shared_draws(baseline[tasks[0]])) < 2:
         return over_seeds
 
-    def by_draw(results: Results) -> Results:
+    def by_subset(results: Results) -> Results:
         return {task: {seeds[::-1]: score for seeds, score in results[task].items()} for task in tasks}
 
-    over_draws = finding_on_tasks(by_draw(treatment), by_draw(rival), tasks).difference
-    return max(over_seeds, over_draws, key=lambda difference: difference.estimate.error or 0.0)
+    over_subsets = finding_on_tasks(by_subset(treatment), by_subset(baseline), tasks).difference
+    return max(over_seeds, over_subsets, key=lambda difference: difference.estimate.error or 0.0)
 
 
 def _source(name: str) -> Source:
     return next(source for source in SOURCES if source.name == name)
 
 
-def _of_shapes() -> Iterator[Test]:
-    """Whether the functions that the layers have learned differ."""
+def _of_shapes() -> Iterator[PairedExperiment]:
+    """Yields the permutation tests of whether the learned functions differ between layers."""
     for source in SOURCES:
         if (RESULTS / f"{source.name}-curves.csv").exists():
             curves = read_rows(f"{source.name}-curves").query("slot != 'pooler' and pretraining_seed != @GRID_SEED")
             for (model, name), rows in curves.groupby(["model", "activation"]):
                 effect = layer_effect(raft_tables.as_array(rows))
                 where = source.name, model, source.setup(model), source.text, tuple(rows["run"].unique())
-                yield Test(name, "", SHAPES, Estimate(effect.share), effect.seeds, *where, p_value=effect.p_value)
+                yield PairedExperiment(
+                    name, "", SHAPES, Estimate(effect.share), effect.seeds, *where, p_value=effect.p_value
+                )
 
 
-def _stated_in_raft_tasks() -> Iterator[Test]:
-    """That study stated its claims on the tasks on which pre-training shows."""
+def _stated_in_raft_tasks() -> Iterator[PairedExperiment]:
+    """Yields the pre-registered comparisons of raft-tasks, which average the tasks sensitive to pre-training."""
     source, model = _source("raft-tasks"), raft_task_tables.MODEL
     rows = read_rows("raft-tasks-follow-ups").query("model == @model and tune == 'full'")
-    for setting in (raft_task_tables.FEW.that_counts, raft_task_tables.ALL.that_counts):
+    for setting in (raft_task_tables.FEW.sensitive_tasks, raft_task_tables.ALL.sensitive_tasks):
         of_setting = rows[rows["task"].isin(setting.tasks) & (rows["train_size"] == setting.train_size)]
-        measure = f"mean {ON_TASKS_THAT_COUNT}, with {setting.train_size} examples"
-        yield _test(source, model, ("raf", "gelu"), measure, setting.difference(raft_task_tables.RAF), of_setting)
+        measure = f"mean {ON_SENSITIVE_TASKS}, with {setting.train_size} examples"
+        yield _experiment(source, model, ("raf", "gelu"), measure, setting.difference(raft_task_tables.RAF), of_setting)
 
 
-def _stated_in_polycom_claims() -> Iterator[Test]:
-    """That study stated three hypotheses beside its claims."""
+def _stated_in_polycom_claims() -> Iterator[PairedExperiment]:
+    """Yields the three hypotheses that the study polycom-claims pre-registered in addition to its claims."""
     source, model = _source(hypotheses.STUDY), hypotheses.MODEL
     fits = hypotheses.approximation().difference
-    yield Test(
+    yield PairedExperiment(
         "poly_relu", "relu", hypotheses.APPROXIMATION, fits.estimate, fits.pairs, source.name, "one hidden layer"
     )
     pair, ranks = ("poly_norm", "swiglu"), read_rows(f"{source.name}-follow-ups").query("task == 'rank'")
-    yield _test(source, model, pair, hypotheses.RELATIVE_RANK, hypotheses.relative_rank().difference, ranks)
+    yield _experiment(source, model, pair, hypotheses.RELATIVE_RANK, hypotheses.relative_rank().difference, ranks)
     runs = read_rows(f"{source.name}-runs")
-    ratio = hypotheses.AS_STATED.worth.ratio
+    ratio = hypotheses.PREREGISTERED.token_equivalent.ratio
     assert ratio is not None
     ids = tuple(runs[runs["activation"].isin(pair)]["run"])
     measure, n_seeds = "ratio of the tokens for an equal loss", runs["seed"].nunique()
-    yield Test(*pair, measure, Estimate(ratio), n_seeds, source.name, model, source.setup(model), source.text, ids)
+    yield PairedExperiment(
+        *pair, measure, Estimate(ratio), n_seeds, source.name, model, source.setup(model), source.text, ids
+    )
 
 
-def _of_changes(tests: Sequence[Test]) -> Iterator[Test]:
-    """How each difference to GELU changes from one model to another with the same seeds."""
+def _of_changes(experiments: Sequence[PairedExperiment]) -> Iterator[PairedExperiment]:
+    """Yields the change in each activation's difference from GELU between two set-ups that share their seeds."""
     to_gelu = {
-        (test.source, test.model, test.activation): test for test in tests if test.by_seed and test.against == "gelu"
+        (experiment.source, experiment.model, experiment.activation): experiment
+        for experiment in experiments
+        if experiment.by_seed and experiment.against == "gelu"
     }
-    lasting = "transfer-lasting", "gpt-lasting"
+    long_runs_of_try = "transfer-lasting", "gpt-lasting"
     for earlier, later in (
         (("findings", "bert-first-look"), ("findings", "bert-findings")),
         (("raft-length", "bert-femto-local"), ("raft-length", "bert-femto-long")),
         (("raft-narrow", "bert-narrow"), ("raft-narrow", "bert-narrow-long")),
-        (lasting, ("length-doubled", "gpt-doubled")),
-        (lasting, ("ladder-lasting", "ladder-430k")),
-        (lasting, ("repeats", "gpt-repeating")),
+        (long_runs_of_try, ("length-doubled", "gpt-doubled")),
+        (long_runs_of_try, ("ladder-lasting", "ladder-430k")),
+        (long_runs_of_try, ("repeats", "gpt-repeating")),
     ):
-        for (*where, name), test in to_gelu.items():
+        for (*where, name), experiment in to_gelu.items():
             if tuple(where) == later and (first := to_gelu.get((*earlier, name))):
-                change = finding_by_seed(test.by_seed, first.by_seed).difference
+                change = finding_by_seed(experiment.by_seed, first.by_seed).difference
                 measure = f"change of the {LOSS} from {first.model}"
-                yield replace(test, measure=measure, estimate=change.estimate, runs=first.runs + test.runs, by_seed={})
+                runs = first.runs + experiment.runs
+                yield replace(experiment, measure=measure, estimate=change.estimate, runs=runs, by_seed={})
 
 
-def _of_published_models() -> Iterator[Test]:
-    """A RAF that is swapped into a published BERT. The pairs are fine-tunings, so a test holds for that checkpoint."""
+def _of_published_models() -> Iterator[PairedExperiment]:
+    """Yields the experiments in which a RAF is swapped into a published BERT.
+
+    The pairs are fine-tuning runs from one checkpoint, so each result holds for that checkpoint only.
+    """
     settings = {"activation_lr": "lr", "tune": "tune"}
     for name in ("raft", "raft-whitened", "raft-clipping"):
         rows = read_rows(f"{name}-runs")
@@ -286,24 +315,30 @@ def _of_published_models() -> Iterator[Test]:
                 label = f"raf ({', '.join([*given, *['clipped'] * bool(clip_norm)])})"
                 scores = (dict(zip(side["seed"], side["score"], strict=True)) for side in (runs, gelu))
                 difference = finding_by_seed(*scores).difference
-                remark = OTHER_PRECISION if (task, values[0]) == ("sst2", 2e-4) else "pairs of fine-tunings"
-                test = Test(label, "gelu", f"score on {task}", difference.estimate, difference.pairs, name, model)
-                yield replace(test, runs=(*runs["run"], *gelu["run"]), remark=remark)
+                remark = OTHER_PRECISION if (task, values[0]) == ("sst2", 2e-4) else ONE_CHECKPOINT
+                experiment = PairedExperiment(
+                    label, "gelu", f"score on {task}", difference.estimate, difference.pairs, name, model
+                )
+                yield replace(experiment, runs=(*runs["run"], *gelu["run"]), remark=remark)
 
 
-def _without_runs() -> Iterator[Test]:
-    """Tests that have no rows of the usual kind: only their results were kept, or another trainer made them."""
+def _without_runs() -> Iterator[PairedExperiment]:
+    """Yields the experiments without the usual rows: only their results were kept, or another trainer ran them."""
     for row in read_rows("without-runs").fillna({"changes": ""}).itertuples():
         error = None if pd.isna(row.half_width) else row.half_width / stats.t.ppf(0.975, row.pairs - 1)
         estimate, setup = Estimate(row.difference, error, row.pairs - 1), setup_of(row.recipe, *row.changes.split())
-        test = Test(row.activation, row.against, row.measure, estimate, row.pairs, row.study, row.recipe)
-        yield replace(test, setup=setup, text=MIXED_TEXT)
+        experiment = PairedExperiment(
+            row.activation, row.against, row.measure, estimate, row.pairs, row.study, row.recipe
+        )
+        yield replace(experiment, setup=setup, text=MIXED_TEXT)
     losses = read_rows("raft-text-losses").query("stated")
     stalled = finding_by_seed(dict(losses["raf"]), dict(losses["gelu"])).difference
-    test = Test("raf", "gelu", LOSS, stalled.estimate, stalled.pairs, "raft-text", "raft-bert-mini")
-    yield replace(test, setup=setup_of("raft/mini/pretrain-bert-gelu"), text=MIXED_TEXT, remark=STALLS)
+    experiment = PairedExperiment("raf", "gelu", LOSS, stalled.estimate, stalled.pairs, "raft-text", "raft-bert-mini")
+    yield replace(experiment, setup=setup_of("raft/mini/pretrain-bert-gelu"), text=MIXED_TEXT, remark=STALLS)
     losses = read_rows("trainer-runs").pivot(index="seed", columns="activation", values="validation_loss")
     for name in losses.columns.drop("gelu"):
         difference = finding_by_seed(dict(losses[name]), dict(losses["gelu"])).difference
-        test = Test(name, "gelu", f"{LOSS} a byte", difference.estimate, difference.pairs, "trainer", TUTORIALS_MODEL)
-        yield replace(test, text=BOOKS, remark="another trainer")
+        experiment = PairedExperiment(
+            name, "gelu", f"{LOSS} per byte", difference.estimate, difference.pairs, "trainer", TUTORIALS_MODEL
+        )
+        yield replace(experiment, text=BOOKS, remark="another trainer")

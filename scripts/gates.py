@@ -1,8 +1,8 @@
-"""The table of the study `gates`: each function's loss against SwiGLU's, and what it costs."""
+"""The table of the study `gates`: each activation's loss against SwiGLU's, its sparsity, outliers and step time."""
 
 import pandas as pd
 from league_tables import matched
-from study_tables import RESULTS, at_most, by_seed, markdown, read_rows, stated, tested_together, verdict
+from study_tables import RESULTS, at_most, by_seed, markdown, read_rows, read_study, tested_together, verdict
 
 from actbench.analysis.findings import Finding
 from actbench.report.numbers import difference_cell
@@ -26,16 +26,16 @@ TITLES = {
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     losses = by_seed("gates", "gpt-lasting")
     measured = read_rows("gates-follow-ups").groupby("activation").mean(numeric_only=True)
     steps = pd.read_csv(RESULTS / "gates-steps.csv", index_col="activation")
     others = [name for name in TITLES if name != BASELINE]
-    # A bound that acted in a single step would have changed the run, so these functions were SwiGLU throughout.
+    # Clamping in even one step would have changed the loss, so equal losses mean that the bound was never reached.
     unreached = [name for name in others if losses[name].equals(losses[BASELINE])]
     pairs = [(name, BASELINE) for name in others if name not in unreached]
     rescaled_pairs = [(matched(name), matched(BASELINE)) for name in others if matched(name) in losses]
-    margin = stated("gates")["margin"]
+    margin = read_study("gates")["margin"]
     differences = tested_together(losses, pairs, margin) | tested_together(losses, rescaled_pairs, margin)
 
     lines = []
@@ -45,13 +45,14 @@ def tables() -> dict[str, str]:
         elif name in unreached:
             outcome = ["0", "bound never reached", "–"]
         else:
-            written, rescaled = differences[name, BASELINE], differences.get((matched(name), matched(BASELINE)))
-            outcome = [_cell(written), verdict(written), _cell(rescaled) if rescaled else "–"]
+            unscaled, rescaled = differences[name, BASELINE], differences.get((matched(name), matched(BASELINE)))
+            outcome = [_cell(unscaled), verdict(unscaled), _cell(rescaled) if rescaled else "–"]
         share, width, largest = measured.loc[name, ["units_needed", "units", "largest_input"]]
-        needed = f"{share:.0f} % ({share * width / 100:.0f} of {width:.0f})"
-        lines.append([title, *outcome, needed, f"{largest:.1f}", f"{steps.loc[name, 'time_ratio']:.2f}"])
-    of_loss = ["loss minus SwiGLU's [95 %]", "verdict", "both at matched scale"]
-    return {"function and its model": markdown([*of_loss, "units needed", "largest input", "time a step"], lines)}
+        active = f"{share:.0f}% ({share * width / 100:.0f} of {width:.0f})"
+        lines.append([title, *outcome, active, f"{largest:.1f}", f"{steps.loc[name, 'time_ratio']:.2f}"])
+    of_loss = ["Δ loss, unscaled (95% CI)", "verdict", "Δ loss, scale-matched (95% CI)"]
+    headings = [*of_loss, "active neurons", "max activation", "relative time per step"]
+    return {"model and its activation": markdown(headings, lines)}
 
 
 def _cell(finding: Finding) -> str:

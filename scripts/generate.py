@@ -36,7 +36,10 @@ WITH_TABLES = (
 
 
 def pages() -> dict[Path, str]:
-    """The text that each page and generated file should have."""
+    """Returns the up-to-date content of each page and generated file.
+
+    A generated table is found in the hand-written pages by its first header cell, which must be unique in the manual.
+    """
     tables: dict[str, str] = {}
     for results in WITH_TABLES:
         tables |= results.tables()
@@ -48,8 +51,8 @@ def pages() -> dict[Path, str]:
                 text = text.replace(match[0], f"| {match[1]} {tables[match[1]]}")
                 written.append(match[1])
         texts[path] = text
-    for heading in tables:
-        assert written.count(heading) == 1, f"exactly one table of the manual must begin with '{heading}'"
+    for header in tables:
+        assert written.count(header) == 1, f"exactly one table of the manual must begin with '{header}'"
     texts[DOCS / "reference" / "tests.md"] = pooled.page()
     texts[evidence.FILE] = evidence.as_csv()
     texts[DOCS.parent / "actbench" / "report" / FILE] = pooled.evidence_json()

@@ -1,4 +1,4 @@
-"""PolyCom's claims on convergence, relative rank and approximation, which are no plain difference of a run's result."""
+"""PolyCom's claims on convergence, relative rank and approximation, each of which needs its own analysis."""
 
 from typing import NamedTuple
 
@@ -13,7 +13,11 @@ APPROXIMATION, RELATIVE_RANK = "slope of the approximation error", "relative ran
 
 
 class TwoBudgets(NamedTuple):
-    """A model in which PolyNorm meets SwiGLU, and the two between which SwiGLU's budget differs by `ratio`."""
+    """The runs from which PolyNorm's gain over SwiGLU is converted to its equivalent in training tokens.
+
+    The two activations are compared in `model`. SwiGLU is also trained as the models `shorter` and `longer`, whose
+    token budgets differ by the factor `ratio`.
+    """
 
     title: str
     study: str
@@ -23,14 +27,15 @@ class TwoBudgets(NamedTuple):
     ratio: float
 
     @property
-    def worth(self) -> Worth:
+    def token_equivalent(self) -> Worth:
         losses = by_seed(self.study, self.model)
-        costs = by_seed(self.study, self.shorter)["swiglu"] - by_seed(self.study, self.longer)["swiglu"]
+        budget_gains = by_seed(self.study, self.shorter)["swiglu"] - by_seed(self.study, self.longer)["swiglu"]
         finding = finding_by_seed(dict(losses["poly_norm"]), dict(losses["swiglu"]))
-        return in_tokens(list(losses["swiglu"] - losses["poly_norm"]), list(costs), self.ratio, finding.difference)
+        gains = losses["swiglu"] - losses["poly_norm"]
+        return in_tokens(list(gains), list(budget_gains), self.ratio, finding.difference)
 
 
-AS_STATED = TwoBudgets("AdamW, untuned, 2 tokens per parameter", STUDY, MODEL, f"{MODEL}-shorter", MODEL, 1.5)
+PREREGISTERED = TwoBudgets("AdamW, untuned, 2 tokens per parameter", STUDY, MODEL, f"{MODEL}-shorter", MODEL, 1.5)
 TUNED = [
     TwoBudgets(f"{title}, {n} tokens per parameter", "polynorm-tuned", f"{kind}-{n}", f"{kind}-15", f"{kind}-60", 4)
     for kind, title in (("adamw", "AdamW"), ("muon", "Muon"))
@@ -39,29 +44,31 @@ TUNED = [
 
 
 def approximation() -> Finding:
-    """A seed's value is its mean log-log slope of the error against the parameters, over three target functions."""
+    """Compares PolyReLU with ReLU on the log-log slope of error against parameters, averaged over three targets."""
     slopes = read_rows(f"{STUDY}-fits").set_index("activation").filter(like="slopes.")
     by_activation = slopes.groupby("activation").mean()
     return finding_by_seed(*(dict(enumerate(by_activation.loc[name])) for name in ("poly_relu", "relu")))
 
 
 def relative_rank() -> Finding:
-    """The effective rank as a share of that of a random matrix of the same shape."""
+    """Compares PolyNorm with SwiGLU on effective rank, divided by that of a random matrix of the same shape."""
     rows = read_rows(f"{STUDY}-follow-ups").query("task == 'rank'")
     ranks = rows.pivot(index="pretraining_seed", columns="activation", values="score")
     return finding_by_seed(dict(ranks["poly_norm"]), dict(ranks["swiglu"]))
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     convergence = []
-    for each in (AS_STATED, *TUNED):
-        worth = each.worth
-        assert worth.ratio is not None and worth.at_least is not None and worth.at_most is not None
+    for each in (PREREGISTERED, *TUNED):
+        equivalent = each.token_equivalent
+        assert equivalent.ratio is not None and equivalent.at_least is not None and equivalent.at_most is not None
         cell = with_interval(
-            100 * (worth.ratio - 1), [100 * (end - 1) for end in (worth.at_least, worth.at_most)], 0, "+"
+            100 * (equivalent.ratio - 1), [100 * (end - 1) for end in (equivalent.at_least, equivalent.at_most)], 0, "+"
         )
-        convergence.append([each.title, cell, {"more": "better", "fewer": "worse"}.get(worth.verdict, "inconclusive")])
+        convergence.append(
+            [each.title, cell, {"more": "better", "fewer": "worse"}.get(equivalent.verdict, "inconclusive")]
+        )
     fits, rank = approximation(), relative_rank()
     stated = [
         ["PolyReLU minus ReLU: log-log slope of the error", difference_cell(fits.difference, 2), _in_favour(fits, -1)],
@@ -69,7 +76,7 @@ def tables() -> dict[str, str]:
     ]
     return {
         "PolyNorm against SwiGLU, with": markdown(["equivalent extra tokens, % (95% CI)", "verdict"], convergence),
-        "stated in advance": markdown(["Δ (95% CI)", "seeds in favour"], stated),
+        "pre-registered comparison": markdown(["Δ (95% CI)", "seeds in favour of the paper"], stated),
     }
 
 

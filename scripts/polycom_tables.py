@@ -1,4 +1,4 @@
-"""The tables of scores on PolyCom's page, laid out by the report's own code from the rows of polycom-verdicts."""
+"""The per-task tables of polycom-details.md, from the study polycom-verdicts, in the layout of a study's report."""
 
 import pandas as pd
 from study_tables import findings_on, markdown, read_rows, results_of
@@ -9,11 +9,11 @@ from actbench.report.quantities import WORDINGS
 from actbench.report.spelling import spelled, task_title
 from actbench.report.tables.by_task import SUBSET, TaskRow, task_table
 
-QUARTER = "a quarter of the steps"
+QUARTER = "SwiGLU, a quarter of the steps"
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     return {
         "loss, nats": _by_task("dense", "loss"),
         "accuracy, %": _by_task("copying", "score"),
@@ -58,5 +58,5 @@ def _items() -> str:
         counts = [f"{task[column]:,.0f}" for column in ("items", "cut_items")]
         scores = [f"{100 * baseline['score']:.1f}", f"{baseline['bits_per_byte']:.3f}"]
         lines.append([_title(baseline["task"]), f"`{task['metric']}`", *counts, *scores])
-    headings = ["metric", "items", "cut to fit the context", "bigrams: accuracy, %", "bigrams: bits per byte"]
+    headings = ["metric", "items", "truncated items", "bigram accuracy, %", "bigram bits per byte"]
     return markdown(headings, lines)

@@ -1,8 +1,8 @@
-"""One verdict for each claim, from all of its long tests in evidence.py. Every page of the manual takes it from here.
+"""Pools the long experiments of evidence.py into one verdict for each claim. The whole manual uses these verdicts.
 
-Tests that share their model, optimiser and seeds are first merged into one unit, seed by seed. statsmodels then pools
-the units with random effects (Paule and Mandel). The interval is a t-interval over the units, and is never narrower
-than that of Hartung and Knapp.
+Experiments with the same model, optimiser and seeds are not independent, so they are first merged into one unit, seed
+by seed. statsmodels then pools the units in a random-effects meta-analysis (Paule-Mandel). The confidence interval is
+a t-interval over the units, and is never narrower than the Hartung-Knapp interval.
 """
 
 import json
@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 import numpy as np
-from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_TASKS_THAT_COUNT, SHAPES, Test, all_tests
-from sources import BERT, DECODER, MIXTURE, Setup
+from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_SENSITIVE_TASKS, SHAPES, PairedExperiment, all_experiments
+from sources import BERT, GPT, INITIALISATIONS, MIXTURE, Setup
 from statsmodels.stats.meta_analysis import combine_effects
 from study_tables import RESULTS, at_most, markdown, read_rows
 
@@ -25,16 +25,16 @@ from actbench.report.figures.evidence import plot_evidence
 from actbench.report.numbers import fixed, millions, value_range, with_interval
 from actbench.report.spelling import spelled
 
-DECODERS = (DECODER, MIXTURE)
+GPTS = (GPT, MIXTURE)
 SIMILARITY = "similarity of layers"
 
 
 @dataclass(frozen=True)
 class Claim:
-    """That `activation` is better than its rival in this measure, in these kinds of model.
+    """The claim that `activation` is better than the baseline `against` on this measure, in these kinds of model.
 
-    `paper` is the paper's figure. `optimizer` keeps only the tests that used it. `has_one_model` says that all long
-    tests differ only in their seeds, so that their plain mean replaces the random effects.
+    `paper` is the published value. `optimizer` selects the experiments that used that optimiser. `has_one_model` says
+    that the long experiments differ only in their seeds, so their unweighted mean replaces the meta-analysis.
     """
 
     text: str
@@ -42,105 +42,111 @@ class Claim:
     activation: str
     against: str
     measure: str = LOSS
-    kinds: tuple[str, ...] = DECODERS
+    kinds: tuple[str, ...] = GPTS
     better: Direction = "lower"
     has_one_model: bool = False
     optimizer: str | None = None
 
     @cached_property
-    def tests(self) -> list[Test]:
-        """All of them, the short ones too, from the shortest."""
+    def experiments(self) -> list[PairedExperiment]:
+        """The claim's experiments, both short and long, in ascending order of training steps."""
         about = self.activation, self.against, self.measure
-        tests = [test for test in all_tests() if (test.activation, test.against, test.measure) == about]
-        tests = [test for test in tests if test.setup and test.setup.kind in self.kinds and not test.remark]
-        tests = [test for test in tests if self.optimizer in (None, _setup(test).optimizer)]
-        return sorted(tests, key=lambda test: _setup(test).steps)
+        selected = []
+        for experiment in all_experiments():
+            setup = experiment.setup
+            if (experiment.activation, experiment.against, experiment.measure) != about or experiment.remark:
+                continue
+            if setup and setup.kind in self.kinds and self.optimizer in (None, setup.optimizer):
+                selected.append(experiment)
+        return sorted(selected, key=lambda experiment: _setup(experiment).steps)
 
     @property
-    def pooled_tests(self) -> list[Test]:
-        return [test for test in self.tests if test.is_long]
+    def pooled_experiments(self) -> list[PairedExperiment]:
+        return [experiment for experiment in self.experiments if experiment.is_long]
 
     @cached_property
     def estimate(self) -> Estimate:
-        tests = self.pooled_tests
-        return weighted_sum([(1 / len(tests), test.estimate) for test in tests]) if self.has_one_model else pool(tests)
+        experiments = self.pooled_experiments
+        if self.has_one_model:
+            return weighted_sum([(1 / len(experiments), experiment.estimate) for experiment in experiments])
+        return pool(experiments)
 
     @property
     def n_in_favour(self) -> int:
-        return sum((test.estimate.mean < 0) == (self.better == "lower") for test in self.pooled_tests)
+        return sum((experiment.estimate.mean < 0) == (self.better == "lower") for experiment in self.pooled_experiments)
 
     @property
     def verdict(self) -> str:
-        if all(test.fails_control for test in self.pooled_tests):
+        if all(experiment.fails_control for experiment in self.pooled_experiments):
             return "no verdict"
-        n_pairs = sum(test.pairs for test in self.pooled_tests)
-        by_model = [_merged(tests) for tests in self.by_model.values()]
+        n_pairs = sum(experiment.pairs for experiment in self.pooled_experiments)
+        by_model = [_merged(experiments) for experiments in self.by_model.values()]
         return in_words(pooled_verdict(self.estimate, by_model, n_pairs, self.better))
 
     @property
-    def by_model(self) -> dict[object, list[Test]]:
-        """The pooled tests of each model and optimiser, from the smallest."""
-        return grouped(sorted(self.pooled_tests, key=lambda test: _setup(test).parameters), _model)
+    def by_model(self) -> dict[object, list[PairedExperiment]]:
+        """The pooled experiments, grouped by model and optimiser, in ascending order of model size."""
+        return grouped(sorted(self.pooled_experiments, key=lambda experiment: _setup(experiment).parameters), _model)
 
     @property
     def summary(self) -> str:
-        """The pooled difference or, where the models disagree, the range of theirs."""
+        """The pooled difference or, if the models disagree in sign, the range of their differences."""
         if self.verdict != "depends on the set-up":
             return self.cell()
-        return value_range([_merged(tests).mean for tests in self.by_model.values()], fixed(3, "+"))
+        return value_range([_merged(experiments).mean for experiments in self.by_model.values()], fixed(3, "+"))
 
     def cell(self, estimate: Estimate | None = None) -> str:
-        """The pooled difference, or another, with its interval."""
+        """Formats `estimate`, by default the pooled difference, with its confidence interval."""
         estimate = estimate or self.estimate
         digits = 1 if "score" in self.measure else 2 if "rank" in self.measure else 3
         cell = with_interval(estimate.mean, estimate.interval(), digits, "+")
         return at_most(cell, digits + 1)
 
 
-def pool(tests: Sequence[Test]) -> Estimate:
-    """The mean difference over set-ups like these."""
-    units = [_merged(alike) for alike in grouped(tests, _unit).values()]
+def pool(experiments: Sequence[PairedExperiment]) -> Estimate:
+    """Returns the random-effects estimate of the mean difference over these experiments' set-ups."""
+    units = [_merged(alike) for alike in grouped(experiments, _unit).values()]
     if len(units) == 1:
         return units[0]
     means, errors = np.array([(unit.mean, unit.error) for unit in units], dtype=float).T
-    scale = errors.mean()  # the library's tolerance is absolute, and suits numbers near 1
+    scale = errors.mean()  # statsmodels' tolerance is absolute, so it needs values near 1
     result = combine_effects(means / scale, (errors / scale) ** 2, method_re="iterated", use_t=True)
     error = max(result.sd_eff_w_re, result.sd_eff_w_re_hksj)
     return Estimate(float(scale * result.mean_effect_re), float(scale * error), len(units) - 1)
 
 
-def _unit(test: Test) -> object:
-    if not test.by_seed:
-        return test.source, test.model
-    return _model(test), min(test.by_seed)
+def _unit(experiment: PairedExperiment) -> object:
+    if not experiment.by_seed:
+        return experiment.source, experiment.model
+    return _model(experiment), min(experiment.by_seed)
 
 
-def _model(test: Test) -> object:
-    if not test.by_seed:
-        return test.source, test.model
-    setup = _setup(test)
+def _model(experiment: PairedExperiment) -> object:
+    if not experiment.by_seed:
+        return experiment.source, experiment.model
+    setup = _setup(experiment)
     return setup.layers, setup.width, setup.sequence_length, setup.optimizer
 
 
-def _merged(tests: Sequence[Test]) -> Estimate:
-    if len(tests) == 1:
-        return tests[0].estimate
-    return merged_by_seed([test.by_seed for test in tests])
+def _merged(experiments: Sequence[PairedExperiment]) -> Estimate:
+    if len(experiments) == 1:
+        return experiments[0].estimate
+    return merged_by_seed([experiment.by_seed for experiment in experiments])
 
 
-def _setup(test: Test) -> Setup:
-    assert test.setup is not None
-    return test.setup
+def _setup(experiment: PairedExperiment) -> Setup:
+    assert experiment.setup is not None
+    return experiment.setup
 
 
 def _on_score(text: str, paper: str, activation: str, measure: str) -> Claim:
     is_raft = activation == "raf"
-    rival, kinds = ("gelu", (BERT,)) if is_raft else ("swiglu", DECODERS)
-    return Claim(text, paper, activation, rival, measure, kinds, "higher")
+    baseline, kinds = ("gelu", (BERT,)) if is_raft else ("swiglu", GPTS)
+    return Claim(text, paper, activation, baseline, measure, kinds, "higher")
 
 
 def _on_rank(activation: str, side: str) -> Claim:
-    text = f"{spelled(activation)}'s {side} matrices have a higher rank than GELU's"
+    text = f"{spelled(activation)}'s {side} projections have a higher rank than GELU's"
     return Claim(text, "higher", activation, "gelu", f"rank of the {side} matrices", better="higher")
 
 
@@ -153,52 +159,63 @@ ON_GLUE = _on_score(
 RAFT = [
     RAF_IN_BERTS,
     replace(ON_GLUE, has_one_model=True),
-    _on_score("and with all examples", "–", "raf", f"mean {ON_TASKS_THAT_COUNT}, with all examples"),
+    _on_score(
+        "RAF scores higher on GLUE with all examples", "–", "raf", f"mean {ON_SENSITIVE_TASKS}, with all examples"
+    ),
     _on_score("RAF scores higher on SQuAD", "+2.05", "raf", "score on squad, with all examples"),
 ]
-POLYCOM = [
+POLYCOM_ON_LOSS = [
     POLY_NORM,
     POLY_RELU,
     Claim("PolyNorm has a lower loss than GELU", "−0.037", "poly_norm", "gelu"),
     Claim("PolyReLU has a lower loss than GELU", "−0.031", "poly_relu", "gelu"),
     replace(POLY_NORM, text="PolyNorm beats SwiGLU in a mixture of experts", paper="−0.014", kinds=(MIXTURE,)),
-    replace(POLY_NORM, text="PolyNorm beats SwiGLU on other texts", paper="lower", measure="mean loss on 3 texts"),
+]
+POLYCOM_ON_ORDER = [
     Claim("PolyReLU of order 3 beats order 2", "chooses 3", "poly_relu", "poly_relu (order=2)"),
-    Claim("and order 4 is worse than 3", "chooses 3", "poly_relu (order=4)", "poly_relu", better="higher"),
+    Claim("Order 4 is worse than order 3", "chooses 3", "poly_relu (order=4)", "poly_relu", better="higher"),
+]
+POLYCOM_ON_ZERO_SHOT = [
     _on_score("PolyNorm beats SwiGLU on SciQ", "+1.10", "poly_norm", "score on sciq"),
     _on_score("PolyReLU beats SwiGLU on SciQ", "+1.50", "poly_relu", "score on sciq"),
     _on_score("PolyNorm beats SwiGLU on ARC-Easy", "+3.07", "poly_norm", "score on arc_easy"),
     _on_score("PolyReLU beats SwiGLU on ARC-Easy", "+0.92", "poly_relu", "score on arc_easy"),
     _on_score("PolyNorm beats SwiGLU on PIQA", "+0.54", "poly_norm", "score on piqa"),
     _on_score("PolyReLU beats SwiGLU on PIQA", "+1.68", "poly_relu", "score on piqa"),
+]
+POLYCOM_ON_REPRESENTATIONS = [
     *(_on_rank(name, side) for name in ("poly_norm", "poly_relu") for side in ("up", "down")),
     *(
         Claim(f"{spelled(name)}'s layers are less similar than SwiGLU's", "lower", name, "swiglu", SIMILARITY)
         for name in ("poly_norm", "poly_relu")
     ),
 ]
-IN_DECODERS = [
-    Claim(spelled(f"{name} minus {rival}"), "", name, rival)
-    for name, rival in [
+POLYCOM = POLYCOM_ON_LOSS + POLYCOM_ON_ORDER + POLYCOM_ON_ZERO_SHOT + POLYCOM_ON_REPRESENTATIONS
+IN_GPTS = [
+    Claim(spelled(f"{name} minus {baseline}"), "", name, baseline)
+    for name, baseline in [
         *((name, "gelu") for name in ("poly_norm", "raf", "swiglu")),
-        *(("poly_norm", rival) for rival in ("swiglu", "raf")),
+        *(("poly_norm", baseline) for baseline in ("swiglu", "raf")),
     ]
 ]
 IN_FIGURE = {"RAF − GELU\nin BERTs": RAF_IN_BERTS, "PolyNorm\n− SwiGLU": POLY_NORM, "PolyReLU\n− SwiGLU": POLY_RELU}
-RULES = {  # the least tokens a parameter and steps of a long test, by the table's words
-    f"{LONG_TOKENS} tokens a parameter and {LONG_STEPS:,} steps (our rule)": (LONG_TOKENS, LONG_STEPS),
-    f"{LONG_TOKENS} tokens a parameter": (LONG_TOKENS, 0),
+RULES = {  # row label -> the minimum tokens per parameter and steps of a long experiment
+    f"{LONG_TOKENS} tokens per parameter and {LONG_STEPS:,} steps (our definition)": (LONG_TOKENS, LONG_STEPS),
+    f"{LONG_TOKENS} tokens per parameter": (LONG_TOKENS, 0),
     "2,800 steps": (0, 2800),
 }
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     return {
         "RAFT's claim": _verdicts(RAFT),
-        "PolyCom's claim": _verdicts(POLYCOM),
-        "in decoders, nats [95 %]": _by_optimizer(),
-        "shapes of": _shapes(),
+        "PolyCom's claim": _verdicts(POLYCOM_ON_LOSS),
+        "claim on the polynomial's order": _verdicts(POLYCOM_ON_ORDER),
+        "claim on zero-shot accuracy": _verdicts(POLYCOM_ON_ZERO_SHOT),
+        "claim on rank or similarity": _verdicts(POLYCOM_ON_REPRESENTATIONS),
+        "Δ loss in GPTs, nats (95% CI)": _by_optimizer(),
+        "learned function": _shapes(),
         "RAF minus GELU in a BERT of": _by_model(RAF_IN_BERTS),
     }
 
@@ -206,46 +223,48 @@ def tables() -> dict[str, str]:
 def _verdicts(claims: Sequence[Claim]) -> str:
     lines = []
     for claim in claims:
-        in_favour = f"{claim.n_in_favour} of {len(claim.pooled_tests)}"
-        sizes = value_range([_setup(test).parameters for test in claim.pooled_tests], millions).replace(" M to", " to")
+        in_favour = f"{claim.n_in_favour} of {len(claim.pooled_experiments)}"
+        parameters = [_setup(experiment).parameters for experiment in claim.pooled_experiments]
+        sizes = value_range(parameters, millions).replace(" M to", " to")
         lines.append([claim.text, claim.paper, claim.summary, claim.verdict, in_favour, sizes])
-    return markdown(["the paper", "ours [95 %]", "verdict", "tests in favour", "parameters"], lines)
+    return markdown(["Δ in the paper", "our Δ (95% CI)", "verdict", "experiments in favour", "parameters"], lines)
 
 
 def _by_model(claim: Claim) -> str:
     lines = []
-    for tests in claim.by_model.values():
-        setup, estimate = _setup(tests[0]), _merged(tests)
+    for experiments in claim.by_model.values():
+        setup, estimate = _setup(experiments[0]), _merged(experiments)
         model = [f"{millions(setup.parameters)} parameters", setup.optimizer, str(setup.sequence_length)]
         lines.append([*model, claim.cell(estimate), f"{estimate.degrees + 1:g}"])
-    return markdown(["optimiser", "context", "Δ loss (95% CI)", "pairs"], lines)
+    return markdown(["optimiser", "context length", "Δ loss (95% CI)", "paired seeds"], lines)
 
 
 def _by_optimizer() -> str:
     lines = []
-    for claim in IN_DECODERS:
+    for claim in IN_GPTS:
         parts = [claim, replace(claim, optimizer="AdamW"), replace(claim, optimizer="Muon")]
-        cells = [f"{part.cell()}, {part.n_in_favour} of {len(part.pooled_tests)}" for part in parts]
+        cells = [f"{part.cell()}, {part.n_in_favour} of {len(part.pooled_experiments)}" for part in parts]
         lines.append([claim.text, *cells])
-    return markdown(["all long tests", "with AdamW", "with Muon"], lines)
+    return markdown(["all long experiments", "with AdamW", "with Muon"], lines)
 
 
 def _shapes() -> str:
     lines = []
-    for test in all_tests():
-        if test.measure == SHAPES and test.is_long:
-            model = f"{_setup(test).kind} of {millions(_setup(test).parameters)}, `{test.source}`"
-            lines.append([spelled(test.activation), model, f"{100 * test.estimate.mean:.0f} %", f"{test.p_value:.2g}"])
-    return markdown(["in", "variance between the layers", "p"], lines)
+    for experiment in all_experiments():
+        if experiment.measure == SHAPES and experiment.is_long:
+            result = [f"{100 * experiment.estimate.mean:.0f}%", f"{experiment.p_value:.2g}"]
+            model = _setup(experiment).description
+            lines.append([spelled(experiment.activation), model, *result, f"`{experiment.source}`"])
+    return markdown(["model", "variance explained by the layer", "p", "study"], lines)
 
 
 def evidence() -> list[ClaimEvidence]:
-    """What the README's figure shows, and what `make reproduce` holds a reader's runs against."""
+    """Returns the data of the README's figure, with which `make reproduce` also compares a user's runs."""
     panels = []
     for title, claim in IN_FIGURE.items():
         models = []
-        for tests in claim.by_model.values():
-            setup, estimate = _setup(tests[0]), _merged(tests)
+        for experiments in claim.by_model.values():
+            setup, estimate = _setup(experiments[0]), _merged(experiments)
             interval = estimate.interval()
             assert interval is not None
             mean, low, high = (round(value, 5) for value in (estimate.mean, *interval))
@@ -257,7 +276,7 @@ def evidence() -> list[ClaimEvidence]:
 
 
 def _published(claim: Claim) -> Published | None:
-    """RAFT's paper says that RAF's loss is lower, but we could not verify by how much."""
+    """Returns the published difference. None for RAFT, which reports a lower loss whose size we could not verify."""
     rows = read_rows("published-long").query("source == 'PolyCom' and activation == @claim.activation")
     return next((Published(int(row.parameters), row.published) for row in rows.itertuples()), None)
 
@@ -271,77 +290,95 @@ def draw() -> None:
 
 
 def page() -> str:
-    """docs/reference/tests.md."""
-    parts = [INTRODUCTION.format(count=len(all_tests()), tokens=LONG_TOKENS, steps=LONG_STEPS), _by_rule()]
-    claims = {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in IN_DECODERS}
+    """Returns the content of docs/reference/tests.md."""
+    parts = [INTRODUCTION.format(count=len(all_experiments()), tokens=LONG_TOKENS, steps=LONG_STEPS), _by_rule()]
+    claims = {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in IN_GPTS}
     claims |= {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in RAFT + POLYCOM}
     for claim in claims.values():
-        if len(claim.pooled_tests) > 1:
-            parts += [f"## {claim.text}\n", f"Pooled: {claim.summary}.\n", _tests_of(claim)]
+        if len(claim.pooled_experiments) > 1:
+            label = "Range over the models" if claim.verdict == "depends on the set-up" else "Pooled difference"
+            parts += [f"## {claim.text}\n", f"{label}: {claim.summary}.\n", _experiments_of(claim)]
     return "\n".join(parts)
 
 
 def _by_rule() -> str:
-    """The README's three claims under other rules for a long test."""
+    """Returns the table of the README's three claims under each definition of a long experiment."""
     lines = []
     for words, (tokens, steps) in RULES.items():
         cells = []
         for claim in IN_FIGURE.values():
-            tests = [test for test in claim.tests if test.trains_at_least(tokens, steps)]
-            cells.append(claim.cell(pool(tests)))
+            experiments = [experiment for experiment in claim.experiments if experiment.trains_at_least(tokens, steps)]
+            cells.append(claim.cell(pool(experiments)))
         lines.append([words, *cells])
     headings = [title.replace("\n", " ") for title in IN_FIGURE]
-    return f"| a long test has at least {markdown(headings, lines)}"
+    return f"| a long experiment has at least {markdown(headings, lines)}"
 
 
-def _tests_of(claim: Claim) -> str:
+def _experiments_of(claim: Claim) -> str:
     lines = []
-    for test in reversed(claim.tests):
-        setup, is_pooled = _setup(test), test in claim.pooled_tests
-        model = f"{setup.kind} of {millions(setup.parameters)}, {setup.optimizer}, {setup.start} start"
-        lengths = [f"{number:,g}" for number in (setup.steps, setup.tokens_a_parameter, setup.sequence_length)]
-        cell = f"**{claim.cell(test.estimate)}**" if is_pooled else claim.cell(test.estimate)
-        lines.append([cell, str(test.pairs), model, *lengths, f"`{test.source}`"])
-    headings = ["pairs", "model", "steps", "tokens a parameter", "sequences of", "source"]
-    return f"| difference [95 %] {markdown(headings, lines)}"
+    for experiment in reversed(claim.experiments):
+        setup, is_pooled = _setup(experiment), experiment in claim.pooled_experiments
+        model = [setup.description, setup.optimizer, INITIALISATIONS[setup.start]]
+        lengths = [f"{number:,g}" for number in (setup.tokens_a_parameter, setup.sequence_length)]
+        cell = f"**{claim.cell(experiment.estimate)}**" if is_pooled else claim.cell(experiment.estimate)
+        lines.append([cell, str(experiment.pairs), *model, *lengths, f"`{experiment.source}`"])
+    headings = ["pairs", "model", "optimiser", "initialisation", "tokens per parameter", "context length", "study"]
+    return f"| Δ (95% CI) {markdown(headings, lines)}"
 
 
-INTRODUCTION = """# All our tests
+INTRODUCTION = """# All our experiments
 
 <!-- Written by `make docs` from the rows in docs/results/record/. Change scripts/pooled.py, not this page. -->
 
-[One file](../results/tests.csv) has our {count:,} tests, whichever way they fell. A test is one activation against \
-another, in one model and one measure, paired by seed. Its row has the set-up, the difference, its standard error and \
-the runs. This page lists those behind each verdict that rests on several.
+[One CSV file](../results/tests.csv) has all our {count:,} experiments, whatever their outcome. An *experiment* \
+compares two activations in one model and on one metric, with runs paired by seed. Its row has the set-up, the \
+difference, the standard error and the names of the runs. For each verdict that pools several experiments, this page \
+lists them.
 
-## How a verdict is drawn
+## How experiments are pooled
 
-A test is *long* if it trains on at least {tokens} tokens a parameter, and for at least {steps:,} steps. A claim's \
-verdict comes from its long tests, which are bold below. Both long tests on GLUE with 100 examples have \
-one model, so their plain mean is tested.
+An experiment is *long* if its runs train on at least {tokens} tokens per parameter, and for at least {steps:,} steps. \
+The verdict on a claim comes from its long experiments, which are bold in the tables below.
 
-Tests with the same model, optimiser and seeds are first averaged into one unit, seed by seed. The units are then \
-pooled with random effects (Paule and Mandel, by statsmodels), and get a t-interval. A claim is *supported* or \
-*refuted* if that interval excludes zero. If two models show significant effects of opposite sign, the verdict is \
-*depends on the set-up*, and we give the range over the models instead of their mean.
+Experiments with the same model, optimiser and seeds are first averaged into one unit, seed by seed. The units are \
+then pooled in a random-effects meta-analysis (Paule-Mandel, from statsmodels), with a 95% confidence interval (CI) \
+from the t-distribution. The exception is GLUE with 100 examples: both of its long experiments use the same model, so \
+we test their unweighted mean.
 
-- **The set-ups are no random sample.** Optimiser, start, size and text change together, and some models recur. So an \
-interval describes models like ours, and is no forecast for another.
-- **We chose the rule for *long* after we knew the results.** [Other rules](#other-rules-for-long) move the \
-README's three figures, but none of their verdicts.
-- **No interval is corrected** for the number of claims or tests. A study's own report corrects its tests together, \
-and so may have wider ones.
-- **Not pooled** are BERTs that [may stall](../results/raft.md#a-bert-that-stalls), and a few other tests whose row \
-says why.
-- **Not in the file** are runs that only tuned a rate or chose a recipe, the tests of [attention](../attention.md) and \
-of [unequal budgets](../try.md#what-a-gain-is-worth), and fine-tunings of a single pair of stalled BERTs.
-- Of three small studies, only [the results](../results/record/without-runs.csv) are kept, and not their runs.
+A claim is *supported* or *refuted* if the CI excludes zero. If two models show significant effects of opposite sign, \
+the verdict is *depends on the set-up*, and we give the range over the models instead of their mean.
 
-A *plain* start has the usual random weights. A *quiet* one has output matrices of zero, and attention that prefers \
-recent tokens. A *local* one is [its counterpart in a BERT](../recipes.md#attention-that-starts-local).
+- **The set-ups are not a random sample.** Optimiser, initialisation, model size and corpus change together, and some \
+models recur. So a CI describes models like ours, and does not predict the result in a different model.
+- **We defined *long* after we knew the results.** [Other definitions](#other-definitions-of-a-long-experiment) change \
+the README's three estimates, but none of their verdicts.
+- **No CI is corrected for multiple comparisons.** A study's own report does correct its comparisons, so its CIs may \
+be wider.
+- **Some experiments are not pooled:** those with BERTs that [may stall on a loss \
+plateau](../results/raft-details.md#berts-that-stall-on-a-loss-plateau), and a few others. The column `not_pooled` \
+gives the reason.
+- **Some runs are not in the file:** runs that only tuned a learning rate or chose a recipe, the experiments on \
+[attention](../attention.md) and on [unequal token budgets](../try.md#what-a-gain-is-worth), and the fine-tuning runs \
+of a single pair of stalled BERTs.
+- For three small studies, we kept only [the results](../results/record/without-runs.csv), and not the individual runs.
 
-Losses are in nats, and scores in points. Each source is [a study](studies.md), or a variant of one. Where all pairs \
-share their draws of examples, and the draws vary more, the column *pairs* counts the draws.
+## How to read the tables
 
-## Other rules for long
+Δ is the activation minus its baseline, in nats for losses and in points for scores. The last column names \
+[a study](studies.md), or a variant of one. The column *pairs* counts paired seeds, with one exception. If all pairs \
+were fine-tuned on the same random subsets of the training examples, and the result varies more between subsets than \
+between seeds, the column counts the subsets.
+
+| initialisation | `start` in the CSV file | meaning |
+|---|---|---|
+| default init | `plain` | the usual random weights |
+| zero-init | `quiet` | output projections initialised to zero, and attention with a recency bias |
+| local-attention init | `local` | a BERT whose heads [start by attending to nearby \
+tokens](../recipes.md#attention-that-starts-local) |
+
+In the CSV file, `decoder` in the column `kind` means a dense GPT, `text` is the training corpus, and \
+`tokens_a_parameter` is tokens per parameter. The "tasks that count" are the \
+[tasks that are sensitive to pre-training](../results/raft-details.md#tasks-that-are-sensitive-to-pre-training).
+
+## Other definitions of a long experiment
 """

@@ -1,4 +1,4 @@
-"""The evidence on whether RAF's gain in a BERT lasts, and whether its shapes differ by layer."""
+"""The table on whether RAF's gain in a BERT persists, and the learned functions for the test of their shapes."""
 
 from typing import NamedTuple
 
@@ -12,7 +12,10 @@ from actbench.report.numbers import difference_cell
 
 
 class Lengths(NamedTuple):
-    """A study of femto/bert-local, with some `changes`, at two lengths. `steps` has its models, the shorter first."""
+    """A study that trains femto/bert-local, with the overrides `changes`, for two numbers of steps.
+
+    `steps` maps the name of each model to its steps, with the shorter training first.
+    """
 
     study: str
     steps: dict[str, int]
@@ -22,7 +25,7 @@ class Lengths(NamedTuple):
         return [*self.changes, f"budget.steps={self.steps[model]}"]
 
     def change_with_length(self) -> Difference:
-        """RAF's difference to GELU in the long runs minus that in the short ones, paired by seed."""
+        """Returns RAF's difference from GELU in the long runs minus that in the short runs, paired by seed."""
         short, long = (by_seed(self.study, model) for model in self.steps)
         return changes_to_gelu(short, long, ["raf"])["raf"]
 
@@ -35,10 +38,10 @@ BY_WIDTH = {
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
-    head = "| steps | tokens a parameter | GELU's loss | RAF minus GELU [95 %] | verdict |\n"
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
+    head = "| steps | tokens per parameter | GELU's loss | RAF minus GELU (95% CI) | verdict |\n"
     rows = "".join(_rows(width, lengths) for width, lengths in BY_WIDTH.items())
-    return {"the BERT's width": f"{head}|---:|---:|---:|---:|---:|---|\n{rows}"}
+    return {"BERT's width": f"{head}|---:|---:|---:|---:|---:|---|\n{rows}"}
 
 
 def _rows(width: int, lengths: Lengths) -> str:
@@ -46,14 +49,16 @@ def _rows(width: int, lengths: Lengths) -> str:
     for model, steps in lengths.steps.items():
         losses = by_seed(lengths.study, model)
         counts = counts_of("femto/bert-local", *lengths.changes_of(model))
-        tokens_a_parameter = float(f"{counts['tokens'] / counts['parameters']:.2g}")
+        tokens_per_parameter = float(f"{counts['tokens'] / counts['parameters']:.2g}")
         finding = tested_alone(losses, "raf", "gelu")
-        cells = [str(width), f"{steps:,}", f"{tokens_a_parameter:g}", f"{losses['gelu'].mean():.3f}"]
+        cells = [str(width), f"{steps:,}", f"{tokens_per_parameter:g}", f"{losses['gelu'].mean():.3f}"]
         text += f"| {' | '.join([*cells, difference_cell(finding.difference), verdict(finding)])} |\n"
-    return text + f"| {width} | the change | | | {at_most(difference_cell(lengths.change_with_length()), 4)} | |\n"
+    return (
+        text + f"| {width} | long minus short | | | {at_most(difference_cell(lengths.change_with_length()), 4)} | |\n"
+    )
 
 
 def as_array(curves: pd.DataFrame) -> np.ndarray:
-    """The functions of a model's layers at P points, for S seeds and L layers: (S, L, P)."""
+    """Returns the learned functions of a model as an array (S, L, P): S seeds, L layers, P points."""
     values = curves.sort_values(["pretraining_seed", "slot"]).loc[:, "-3.0":].to_numpy()
     return values.reshape(curves["pretraining_seed"].nunique(), curves["slot"].nunique(), -1)

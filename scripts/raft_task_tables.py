@@ -1,6 +1,6 @@
-"""The tables on whether RAF helps a BERT on GLUE and SQuAD, made by the report's own code from the rows in results/.
+"""The tables on whether RAF helps a BERT on GLUE and SQuAD, in the layout of a study's report.
 
-raft-tasks.yaml and raft-draws.yaml state the tests.
+The comparisons were pre-registered in raft-tasks.yaml and raft-draws.yaml.
 """
 
 from collections.abc import Sequence
@@ -18,21 +18,22 @@ from actbench.report.numbers import SCORE, difference_cell
 from actbench.report.spelling import task_title
 from actbench.report.tables.by_task import SUBSET, TaskRow, task_table
 
-TELLING_GAIN = 3  # points that pre-training must gain for a task to count
+MIN_GAIN = 3  # a task is sensitive to pre-training if pre-training gains at least this many points
 MODEL = "bert-pairs-long"
-GELU, RAF, FIXED, QUARTER, UNTRAINED = "GELU", "RAF", "fixed RAF", "a quarter of the steps", "untrained"
-ROWS = {  # the model, its activation, and what fine-tuning trains
+GELU, RAF, FROZEN = "GELU", "RAF", "frozen RAF"
+QUARTER, UNTRAINED = "GELU, a quarter of the steps", "GELU, no pre-training"
+ROWS = {  # row label -> the model, its activation, and which parameters are fine-tuned
     GELU: (MODEL, "gelu", "full"),
     RAF: (MODEL, "raf", "full"),
-    FIXED: (MODEL, "raf", "fixed-activation"),
+    FROZEN: (MODEL, "raf", "fixed-activation"),
     QUARTER: ("bert-pairs-quarter", "gelu", "full"),
     UNTRAINED: ("bert-untrained", "gelu", "full"),
 }
-WITHOUT_MODEL = {"constant": "a constant answer", "overlap": "overlap"}
+WITHOUT_MODEL = {"constant": "constant prediction", "overlap": "lexical overlap"}
 
 
 class Setting(NamedTuple):
-    """Tasks whose scores are averaged, and their number of examples. The rows are in STUDY-follow-ups.csv."""
+    """Tasks whose scores are averaged, and their training set size. The scores are in STUDY-follow-ups.csv."""
 
     title: str
     tasks: tuple[str, ...]
@@ -40,7 +41,7 @@ class Setting(NamedTuple):
     study: str = "raft-tasks"
 
     def results(self, row: str) -> Results:
-        """The scores in percent of one of the ROWS; empty if the study lacks it."""
+        """Returns the scores of one of the ROWS, in percent. Empty if the study does not have that row."""
         runs = read_rows(f"{self.study}-follow-ups")
         is_of_row = (runs[["model", "activation", "tune"]] == ROWS[row]).all(axis="columns")
         return results_of(runs[is_of_row & (runs["train_size"] == self.train_size)])
@@ -49,9 +50,9 @@ class Setting(NamedTuple):
         return finding_on_tasks(self.results(row), self.results(against), self.tasks, METRICS["score"]).difference
 
     def as_reported(self, row: str) -> Finding:
-        """The difference to GELU with the correction of the study's report, which tests claims and controls alone."""
-        family = [(FIXED, GELU), (RAF, FIXED)]
-        if self in (FEW, ALL):  # elsewhere this pair is a claim
+        """Returns the difference from GELU, corrected as in the study's report: claims and controls are uncorrected."""
+        family = [(FROZEN, GELU), (RAF, FROZEN)]
+        if self in (FEW, ALL):  # in the other settings, RAF against GELU is a claim
             family.append((RAF, GELU))
         if (row, GELU) not in family:
             family = [(row, GELU)]
@@ -59,12 +60,12 @@ class Setting(NamedTuple):
         return findings_on(results, family, METRICS["score"])[row, GELU]
 
     @property
-    def that_counts(self) -> "Setting":
-        """The setting without the tasks on which pre-training does not show."""
+    def sensitive_tasks(self) -> "Setting":
+        """This setting, restricted to the tasks that are sensitive to pre-training."""
         gelu = task_means(self.results(GELU), self.tasks)
         untrained = task_means(self.results(UNTRAINED), self.tasks)
-        constant = task_means(_without_model("constant"), self.tasks)  # SQuAD has none
-        improved = [task for task in self.tasks if gelu[task] - untrained[task] >= TELLING_GAIN]
+        constant = task_means(_without_model("constant"), self.tasks)  # SQuAD has no constant baseline
+        improved = [task for task in self.tasks if gelu[task] - untrained[task] >= MIN_GAIN]
         return self._replace(tasks=tuple(task for task in improved if gelu[task] > constant.get(task, 0)))
 
 
@@ -72,31 +73,31 @@ FEW = Setting("GLUE with 100 examples", GROUPS["raft"], "100")
 ALL = Setting("GLUE with all examples", GROUPS["raft"], "all")
 SQUAD = Setting("SQuAD", ("squad",), "all")
 SETTINGS = (FEW, ALL, SQUAD)
-BESIDE_THE_PAPER = FEW._replace(study="raft-draws")  # gives the first table of scores
+FEW_OWN_SUBSETS = FEW._replace(study="raft-draws")  # each pair has its own random subsets of the training examples
 
 
 def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     return {
-        "100 examples": _scores(BESIDE_THE_PAPER),
-        "all examples": _scores(ALL),
+        "GLUE, 100 examples": _scores(FEW_OWN_SUBSETS),
+        "GLUE, all examples": _scores(ALL),
         "F1": _scores(SQUAD),
-        "on the tasks that count": _stated_tests(),
+        "Δ on the sensitive tasks (95% CI)": _preregistered_comparisons(),
     }
 
 
-def learning_minus_fixed() -> dict[Setting, Difference]:
-    """What RAF gains by learning on in fine-tuning, on the tasks that count. The settings are corrected together."""
+def trainable_minus_frozen() -> dict[Setting, Difference]:
+    """Returns trainable minus frozen RAF in fine-tuning, on the sensitive tasks, Holm-corrected over the settings."""
     results = {}
-    for setting, row in product(SETTINGS, (RAF, FIXED)):
-        results[f"{row} {setting.title}"] = {task: setting.results(row)[task] for task in setting.that_counts.tasks}
-    pairs = [(f"{RAF} {setting.title}", f"{FIXED} {setting.title}") for setting in SETTINGS]
+    for setting, row in product(SETTINGS, (RAF, FROZEN)):
+        results[f"{row} {setting.title}"] = {task: setting.results(row)[task] for task in setting.sensitive_tasks.tasks}
+    pairs = [(f"{RAF} {setting.title}", f"{FROZEN} {setting.title}") for setting in SETTINGS]
     findings = findings_on(results, pairs, METRICS["score"])
     return {setting: findings[pair].difference for setting, pair in zip(SETTINGS, pairs, strict=True)}
 
 
 def _without_model(rule: str) -> Results:
-    """The scores in percent of a rule that needs no model, and so has no seeds."""
+    """Returns the scores, in percent, of a baseline that uses no model and therefore has no seeds."""
     rows = read_rows("task-baselines").itertuples()
     return {row.task: {(0, 0): 100 * row.score} for row in rows if row.baseline == rule}
 
@@ -112,12 +113,12 @@ def _scores(setting: Setting) -> str:
     return table.to_markdown().partition("| activation ")[2]
 
 
-def _stated_tests() -> str:
-    counted = [setting.that_counts for setting in SETTINGS]
+def _preregistered_comparisons() -> str:
+    sensitive = [setting.sensitive_tasks for setting in SETTINGS]
     rows: dict[str, Sequence[Difference]] = {
-        "**RAF minus GELU**": [setting.difference(RAF) for setting in counted],
-        "RAF minus fixed RAF": list(learning_minus_fixed().values()),
-        f"{QUARTER} minus GELU": [setting.difference(QUARTER) for setting in counted],
+        "**RAF minus GELU**": [setting.difference(RAF) for setting in sensitive],
+        "RAF minus frozen RAF": list(trainable_minus_frozen().values()),
+        "GELU, a quarter of the steps minus all steps": [setting.difference(QUARTER) for setting in sensitive],
     }
     text = f"| {' | '.join(setting.title for setting in SETTINGS)} |\n|---|---:|---:|---:|\n"
     for title, differences in rows.items():

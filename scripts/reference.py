@@ -30,7 +30,7 @@ RECIPE_KEYS: dict[str, type[BaseModel]] = {  # by heading
     "Top level": schema.Recipe,
     "`model`": model.ModelSection,
     "`model` of a BERT": model.BertSection,
-    "`model` of a decoder": model.GptSection,
+    "`model` of a GPT": model.GptSection,
     "`model.activation_overrides`": model.Selector,
     "`model.moe`": model.MoeSection,
     "`corpus` from files": corpus.FilesCorpus,
@@ -62,7 +62,7 @@ SETTINGS: dict[str, type[BaseModel]] = {
     "All tasks": finetuning.FinetuneSettings,
     "What SQuAD adds or changes": finetuning.SquadSettings,
 }
-PYTHON: dict[str, list[str] | None] = {  # names by module; None: its `__all__`
+PYTHON: dict[str, list[str] | None] = {  # module -> the names to document; None means its `__all__`
     "actbench": None,
     "actbench.trial.results.summary": ["TrialSummary"],
     "actbench.trial.results.result": ["Result"],
@@ -78,20 +78,24 @@ PYTHON: dict[str, list[str] | None] = {  # names by module; None: its `__all__`
     "actbench.study": None,
     "actbench.store": ["Run", "find_run", "list_runs"],
 }
-# These keep working, and the reference leaves them out. The logger has replaced `say`, and autograd `gradients`.
+# These still work, but the reference omits them. The logger has replaced `say`, and autograd has replaced `gradients`.
 OBSOLETE_ARGUMENTS = {"say", "whole_file"}
 OBSOLETE_MEMBERS = {"Activation": {"gradients", "has_gradients", "not_frozen"}, "Graph": {"trials"}}
 
 
 def pages() -> dict[Path, str]:
-    """The text of each page."""
+    """Returns the content of each reference page."""
     texts = {
         "commands": ["# Commands", GENERATED, *_commands()],
-        "recipe-keys": _keys_page("Recipe keys", "[Recipes](../recipes.md) explains them.", RECIPE_KEYS, "recipes"),
-        "study-keys": _keys_page("Study keys", "[Studies](../studies.md) explains them.", STUDY_KEYS, "studies"),
+        "recipe-keys": _keys_page(
+            "Recipe keys", "The guide [Recipes](../recipes.md) explains how to use these keys.", RECIPE_KEYS, "recipes"
+        ),
+        "study-keys": _keys_page(
+            "Study keys", "The guide [Studies](../studies.md) explains how to use these keys.", STUDY_KEYS, "studies"
+        ),
         "finetuning-settings": _keys_page(
-            "Settings of fine-tuning",
-            "Give them [with `--set`](../tasks.md#settings), or in a study.",
+            "Fine-tuning settings",
+            "Change these settings [with `--set`](../tasks.md#settings), or in a study file.",
             SETTINGS,
             "tasks",
         ),
@@ -101,19 +105,19 @@ def pages() -> dict[Path, str]:
 
 
 def anchors(page: Path) -> list[str]:
-    """The names by which links lead to the page's headings."""
+    """Returns the link anchor of each of the page's headings."""
     headings = re.findall("^#+ (.*)", page.read_text(encoding="utf-8"), re.MULTILINE)
     return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
 
 
 def _cell(text: str) -> str:
-    """A bar would end the cell, even in backticks."""
+    """Formats text for a table cell. A vertical bar is escaped, because it ends the cell even inside backticks."""
     return " ".join(text.split()).replace("|", r"\|")
 
 
 def _commands() -> Iterator[str]:
     yield "With `--json`, a command prints its result as one JSON object, and everything else goes to stderr."
-    yield "`--against` works wherever `--baseline` does, and the reverse. So do `--out` and `--output`."
+    yield "`--against` and `--baseline` are interchangeable, and so are `--out` and `--output`."
     root: Any = typer.main.get_command(app)
     for name, group in sorted(root.commands.items()):
         for word, command in getattr(group, "commands", {"": group}).items():
@@ -130,14 +134,14 @@ def _commands() -> Iterator[str]:
 
 
 def _escaped(text: str) -> str:
-    """Text of --help, which is no Markdown, apart from its backticks."""
+    """Escapes a --help text, in which only backticks are meant as Markdown."""
     return re.sub(r"([*<])", r"\\\1", " ".join(text.split()))
 
 
 def _option(parameter: Any, context: typer.Context) -> str:
     if parameter.param_type_name == "argument":
         typed = parameter.name.upper() + ("..." if parameter.nargs == -1 else "")
-    else:  # as --help has it, without Python's name for its type
+    else:  # as --help shows it, but without the name of the Python type
         typed = re.sub(r" <[\w \[\]]+>", "", parameter.get_help_record(context)[0])
     value = parameter.show_default if isinstance(parameter.show_default, str) else parameter.default
     default = "" if value in (None, "") or value is False else f"`{value}`"
@@ -153,7 +157,10 @@ def _keys_page(title: str, lead: str, sections: dict[str, type[BaseModel]], guid
 
 
 def _link(page: str | None, anchor: str | None, guide: str) -> str:
-    """A key's description names a guide's heading. If it names no page, that is its own `guide`, or else any."""
+    """Returns the target of a link in a key's description.
+
+    If the link has an anchor but no page, the anchor is looked up in `guide` first, and then in the other guides.
+    """
     if page is None:
         guides = [DOCS / f"{guide}.md", *sorted(DOCS.glob("*.md"))]
         with_heading = [path.name for path in guides if str(anchor)[1:] in anchors(path)]
@@ -163,7 +170,7 @@ def _link(page: str | None, anchor: str | None, guide: str) -> str:
 
 
 def _keys(section: type[BaseModel]) -> str:
-    """A row for each key that the section itself defines; the text under the key in the code is its meaning."""
+    """Returns a table of the keys that the section defines, without inherited keys. A key's docstring describes it."""
     types = section.model_json_schema()["properties"]
     rows = ["| key | type | default | meaning |", "|---|---|---|---|"]
     for key, text in pairwise(_definition(section).body):
@@ -179,7 +186,7 @@ def _keys(section: type[BaseModel]) -> str:
 
 
 def _types(schema: dict[str, Any]) -> list[str]:
-    """What a JSON schema allows, in words: ["number", "`small`"]."""
+    """Returns the types and values that a JSON schema allows, as in ["number", "`small`"]."""
     if "anyOf" in schema:
         return [word for option in schema["anyOf"] for word in _types(option)]
     if "enum" in schema or "const" in schema:
@@ -190,7 +197,7 @@ def _types(schema: dict[str, Any]) -> list[str]:
 
 
 def _definition(value: Any) -> Any:
-    """The syntax tree of a class or function, which has its annotations as they are written."""
+    """Returns the syntax tree of a class or function, which keeps annotations as they are spelled in the source."""
     return ast.parse(textwrap.dedent(inspect.getsource(value))).body[0]
 
 
@@ -201,7 +208,7 @@ def _python() -> Iterator[str]:
         for name in names or module.__all__:
             value = getattr(module, name)
             if inspect.ismodule(value) or (inspect.isclass(value) and issubclass(value, BaseModel)):
-                continue  # a module has its own section, and a file's keys their own page
+                continue  # a module has its own section, and configuration keys have their own pages
             node = _definition(value)
             yield f"### `{name}`"
             if isinstance(node, ast.FunctionDef):
@@ -223,7 +230,7 @@ def _description(definition: ast.FunctionDef | ast.ClassDef) -> str:
 
 
 def _signature(function: ast.FunctionDef) -> str:
-    """On one line if it fits, and else with a line for each argument."""
+    """Returns the signature on one line if it fits, and otherwise with a line for each argument."""
     arguments = _arguments(function)
     result = f" -> {ast.unparse(function.returns)}" if function.returns else ""
     if len(function.name + arguments + result) > 100:
@@ -233,12 +240,12 @@ def _signature(function: ast.FunctionDef) -> str:
 
 
 def _arguments(function: ast.FunctionDef) -> str:
-    """As Python's style guide has them, with spaces around the = of an annotated argument."""
+    """Formats the arguments as in PEP 8, with spaces around the = of an annotated argument."""
     return re.sub(r"(: [^=]*)=", r"\1 = ", ast.unparse(_without_obsolete(function.args)))
 
 
 def _without_obsolete(arguments: ast.arguments) -> ast.arguments:
-    """An obsolete argument still takes up its position, so those after it are shown as keyword-only."""
+    """Removes obsolete arguments. They still occupy their positions, so later arguments are shown as keyword-only."""
     shown = copy.deepcopy(arguments)
     while any(argument.arg in OBSOLETE_ARGUMENTS for argument in shown.args):
         shown.kwonlyargs.insert(0, shown.args.pop())

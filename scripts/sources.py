@@ -1,4 +1,4 @@
-"""Says which study each file of rows in docs/results/record/ is from, and reads a model's set-up from its recipe."""
+"""Maps each CSV file in docs/results/record/ to its study, and reads a model's set-up from its recipe."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,18 +9,24 @@ from pathlib import Path
 from typing import NamedTuple
 
 from costs import BERT_VOCABULARY
-from study_tables import stated
+from study_tables import read_study
 
 from actbench.config import load_recipe
 from actbench.config.shipped import find_file
 from actbench.nn.size import size
+from actbench.report.numbers import millions
 
-BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
+BERT, GPT, MIXTURE = "BERT", "decoder", "mixture of experts"  # the values of `kind` in tests.csv
+# The manual's term for each value of `start` in tests.csv.
+INITIALISATIONS = {"plain": "default init", "quiet": "zero-init", "local": "local-attention init"}
 BOOKS, MIXED_TEXT = "twenty books", "books and Wikipedia"
 
 
 class Setup(NamedTuple):
-    """What a test was made in. The parameters are within 1 % for all activations."""
+    """An experiment's model and training budget. The fields are columns of tests.csv.
+
+    `parameters` is within 1% of the parameter count with any of the activations.
+    """
 
     kind: str
     parameters: int
@@ -32,13 +38,19 @@ class Setup(NamedTuple):
     steps: int
     tokens_a_parameter: float
 
+    @property
+    def description(self) -> str:
+        """The model's label in tables, as in "GPT, 0.16 M parameters, 2,800 steps"."""
+        architecture = "GPT" if self.kind == GPT else self.kind
+        return f"{architecture}, {millions(self.parameters)} parameters, {self.steps:,} steps"
+
 
 @dataclass(frozen=True)
 class Source:
     """The rows of NAME-runs.csv, with NAME-follow-ups.csv and NAME-curves.csv where those exist.
 
-    They are of the study NAME, unless `studies` names others. `more` are files that hold further runs of the same
-    tests. A `remark` keeps the tests out of every pooled figure.
+    The runs come from the study NAME, unless `studies` names others. `text` is the training corpus. `more` names files
+    with further runs of the same experiments. A `remark` excludes the experiments from pooling, and gives the reason.
     """
 
     name: str
@@ -49,11 +61,11 @@ class Source:
 
     @property
     def files(self) -> list[dict]:
-        """Its studies' files, as data."""
-        return [stated(name) for name in self.studies or (self.name,)]
+        """The parsed YAML file of each study."""
+        return [read_study(name) for name in self.studies or (self.name,)]
 
     def setup(self, model: str) -> Setup:
-        """A model's name may end in a remark, as in "gpt-nano (repeated)"."""
+        """Returns the model's set-up. A note in parentheses, as in "gpt-nano (repeated)", is ignored."""
         name = model.partition(" (")[0]
         if name in WITHOUT_STUDY:
             return setup_of(*WITHOUT_STUDY[name])
@@ -68,7 +80,7 @@ SOURCES = [
     Source("raft-narrow"),
     Source("raft-tasks", BOOKS),
     Source("raft-draws", BOOKS),
-    Source("raft-decay", BOOKS, remark="other settings of RAF, against the runs of raft-tasks"),
+    Source("raft-decay", BOOKS, remark="other settings of RAF, paired with the runs of raft-tasks"),
     Source("raft-glue"),
     Source("raft-local", BOOKS),
     Source("raft-cola", BOOKS),
@@ -82,7 +94,7 @@ SOURCES = [
     Source("polycom-claims-long", BOOKS),
     Source("polycom-claims-moe", BOOKS),
     Source("polynorm-tuned", "387 books"),
-    # Many functions
+    # Comparisons of many activations
     Source("gates", studies=("gates", "controls-quiet")),
     Source("league-long", BOOKS, studies=("league-long", "league-long-checks")),
     Source("league-deep", BOOKS),
@@ -92,8 +104,10 @@ SOURCES = [
     Source("reproduce"),
     Source("formula", BOOKS),
     Source("formula-muon", BOOKS),
-    Source("formula-screening", studies=("formula-muon",), remark="chose a formula for formula-muon"),
-    # The decoders of `try`
+    Source(
+        "formula-screening", studies=("formula-muon",), remark="used to select a formula for the study formula-muon"
+    ),
+    # The GPTs of `try`
     Source("transfer-lasting"),
     Source("length", more=("try-relu2", "try-x-gelu")),
     Source("length-doubled"),
@@ -104,7 +118,7 @@ SOURCES = [
     Source("ladder", BOOKS),
     Source("ladder-higher-rate", BOOKS, studies=("ladder",)),
     Source("try-first-look", studies=("controls-quiet",)),
-    Source("try", studies=("controls-quiet",), remark="the seeds of length, on another machine"),
+    Source("try", studies=("controls-quiet",), remark="repeats the seeds of the study length on another machine"),
     Source("controls-quiet"),
     Source("controls"),
     Source("transfer", studies=("transfer", "transfer-longer")),
@@ -115,7 +129,7 @@ SOURCES = [
 
 @cache
 def setup_of(recipe_file: str | Path, *changes: str) -> Setup:
-    """The set-up of a recipe, with changes as for --set."""
+    """Returns the set-up of a recipe. `changes` are overrides in the form that --set takes."""
     recipe = load_recipe(Path(recipe_file), changes)
     model, steps = recipe.model, recipe.total_steps
     assert steps is not None
@@ -124,17 +138,18 @@ def setup_of(recipe_file: str | Path, *changes: str) -> Setup:
     if model.family == "bert":
         kind, start = BERT, "plain" if model.attention_start == "random" else "local"
     else:
-        kind, start = MIXTURE if model.moe else DECODER, "quiet" if model.init_outputs == "zero" else "plain"
+        kind, start = MIXTURE if model.moe else GPT, "quiet" if model.init_outputs == "zero" else "plain"
     optimizer = {"adamw": "AdamW", "muon": "Muon"}[recipe.optimizer.kind]
-    length = round(steps * recipe.tokens_per_step / parameters, 1)
-    return Setup(kind, parameters, model.n_layers, model.d_model, recipe.batch.length, optimizer, start, steps, length)
+    tokens_per_parameter = round(steps * recipe.tokens_per_step / parameters, 1)
+    shape = model.n_layers, model.d_model, recipe.batch.length
+    return Setup(kind, parameters, *shape, optimizer, start, steps, tokens_per_parameter)
 
 
 @cache
 def _setups(study: str) -> dict[str, Setup]:
-    """Each model of a study, by its recipe's name. Planning all its runs would take far longer."""
+    """Returns the set-up of each model of a study, by recipe name. This is much faster than planning the study."""
     setups: dict[str, Setup] = {}
-    for experiment in stated(study)["experiments"]:
+    for experiment in read_study(study)["experiments"]:
         file = find_file(experiment["recipe"], find_file(study).parent)
         axes = {key: values for key, values in experiment["axes"].items() if key != "seed" and "activation" not in key}
         for values in product(*axes.values()):

@@ -1,4 +1,4 @@
-"""The figure of the papers' three claims against the steps of training, with a dot for each of our experiments."""
+"""Draws images/steps.svg: our results on the papers' three claims against training steps, one dot per experiment."""
 
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
@@ -17,11 +17,13 @@ def draw() -> None:
     panels = figure.subplots(1, len(IN_FIGURE), sharex=True, sharey=True)
     for axes, (title, claim) in zip(panels, IN_FIGURE.items(), strict=True):
         axes.axhline(0, color=INK)
-        for test in claim.tests:
-            assert test.setup is not None
-            y = min(max(test.estimate.mean, LOWEST), HIGHEST)
-            marker = "o" if y == test.estimate.mean else "v" if y == LOWEST else "^"
-            axes.plot(test.setup.steps, y, marker, color=OURS, markerfacecolor=OURS if test.is_long else "none")
+        for experiment in claim.experiments:
+            assert experiment.setup is not None
+            y = min(max(experiment.estimate.mean, LOWEST), HIGHEST)
+            marker = "o" if y == experiment.estimate.mean else "v" if y == LOWEST else "^"
+            axes.plot(
+                experiment.setup.steps, y, marker, color=OURS, markerfacecolor=OURS if experiment.is_long else "none"
+            )
         axes.set_title(title.replace("\n", " "), color=INK, loc="center")
         axes.set(xscale="log", facecolor="none")
         axes.set_xticks([500, 2000, 8000], ["500", "2,000", "8,000"])

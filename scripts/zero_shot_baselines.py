@@ -1,13 +1,13 @@
-"""Scores answers that need no network on zero-shot tasks, for the manual to show beside a decoder's scores.
+"""Scores count-based baselines on zero-shot tasks, which the manual shows next to a GPT's scores.
 
     python scripts/zero_shot_baselines.py RUN EVAL docs/results/record/zero-shot-baselines.csv
 
-RUN is the folder of a decoder, and EVAL holds the tasks' folders. The baselines have that decoder's tokenizer and
-training text, and see as much of each context as it does. Nothing is fitted to the items.
+RUN is the folder of a GPT's run, and EVAL holds the tasks' folders. The baselines use that GPT's tokenizer, training
+corpus and context length. Nothing is fitted to the tasks' items.
 
-`bigrams` predicts a token from the one before it, by the counts of the training text. `bigrams and context` is the
-plain mean of three predictions: that one, the frequencies of the context's tokens, and the context's own bigrams.
-`commonest in context` answers SciQ with the choice that the context holds most often, and draws lots on a tie.
+`bigrams` is a bigram model of the training corpus. `bigrams and context` is the unweighted mean of three
+distributions: that bigram model, the context's token frequencies, and a bigram model of the context.
+`commonest in context` answers SciQ with the choice that occurs most often in the context, and breaks ties at random.
 """
 
 import math
@@ -29,14 +29,14 @@ from actbench.evaluation.zero_shot.scoring import Scorer, windows_of
 from actbench.store import Run
 
 TASKS = ("sciq", "lambada", "arc_easy", "piqa")
-LIMIT = 4000  # items; the rest of LAMBADA chose the recipe of the decoder
-DISCOUNT = 0.75  # of each bigram's count; the usual value
+LIMIT = 4000  # items; the rest of LAMBADA was used to choose the GPT's recipe
+DISCOUNT = 0.75  # subtracted from each bigram's count; the usual value for Kneser-Ney smoothing
 
 Predictor = Callable[[np.ndarray], np.ndarray]  # the tokens so far -> the probability of each next token
 
 
 def bigrams_of(text: np.ndarray, vocabulary_size: int) -> Predictor:
-    """Interpolated Kneser-Ney: what the discount saves goes to each token by how many different ones it follows."""
+    """Returns a bigram model of the tokens in `text`, with interpolated Kneser-Ney smoothing."""
     counts = csr_matrix((np.ones(len(text) - 1), (text[:-1], text[1:])), shape=(vocabulary_size, vocabulary_size))
     n_predecessors = counts.getnnz(axis=0) + 1  # so that no token is impossible
     fallback = n_predecessors / n_predecessors.sum()
@@ -51,7 +51,10 @@ def bigrams_of(text: np.ndarray, vocabulary_size: int) -> Predictor:
 
 
 def with_context(bigrams: Predictor, context: np.ndarray) -> np.ndarray:
-    """If the last token is new to the context, that has no bigram for it, and the mean is of two predictions."""
+    """Averages the bigram model with the context's token frequencies and the context's own bigrams.
+
+    The context's bigrams are left out if its last token has not occurred earlier in it.
+    """
     predictions = [bigrams(context)]
     followers = context[1:][context[:-1] == context[-1]]
     for tokens in (context, followers):
@@ -61,7 +64,7 @@ def with_context(bigrams: Predictor, context: np.ndarray) -> np.ndarray:
 
 
 def likelihood(predict: Predictor, scorer: Scorer, request: Request) -> Score:
-    """Scores a request on the tokens and windows that the decoder gets."""
+    """Scores a request on the same tokens and windows that the GPT is scored on."""
     nats, is_greedy = 0.0, True
     for inputs, targets in windows_of(scorer.encode(request.context, request.continuation), scorer.length):
         tokens = np.array(inputs)
@@ -72,10 +75,13 @@ def likelihood(predict: Predictor, scorer: Scorer, request: Request) -> Score:
     return nats, is_greedy
 
 
-def occurrences(lots: random.Random, scorer: Scorer, request: Request) -> Score:
-    """Without the lots, a tie would go to the first choice, and SciQ's right answer is always the last."""
+def occurrences(rng: random.Random, scorer: Scorer, request: Request) -> Score:
+    """Scores a choice by how often it occurs in the context, plus noise that breaks ties.
+
+    Without the noise, the first choice would win a tie, and SciQ's correct answer is always the last.
+    """
     context = scorer.tokenizer.decode(scorer.tokens(request.context)[-scorer.length :])
-    return context.lower().count(request.answer.lower()) + lots.random(), False
+    return context.lower().count(request.answer.lower()) + rng.random(), False
 
 
 def row(task: RequestTask, baseline: str, score: Callable[[Request], Score]) -> dict[str, object]:
@@ -93,20 +99,20 @@ def row(task: RequestTask, baseline: str, score: Callable[[Request], Score]) -> 
 
 
 def rows(run: Run, tasks: list[RequestTask]) -> list[dict[str, object]]:
-    """A row for each task and baseline. The parts of a mixture count by their sizes, not by their weights."""
+    """Returns a row for each task and baseline. A mixed corpus is counted whole, ignoring its sampling weights."""
     corpus = prepare(run.recipe.corpus, run.recipe.tokenizer, run.recipe.validation.fraction)
     if corpus.hash != run.info["data"]["hash"]:
         raise SystemExit(f"the corpus of {run.id} has changed since it was trained")
     bigrams = bigrams_of(np.asarray(corpus.train[:]), run.info["data"]["vocabulary_size"])
     predictors: dict[str, Predictor] = {"bigrams": bigrams, "bigrams and context": partial(with_context, bigrams)}
-    scorer = Scorer(run, load(run), batch_size=1)  # only to encode
+    scorer = Scorer(run, load(run), batch_size=1)  # used only to tokenise
     results = []
     for task in tasks:
         for name, predict in predictors.items():
             results.append(row(task, name, partial(likelihood, predict, scorer)))
         if task.name == "sciq":
             counted = row(task, "commonest in context", partial(occurrences, random.Random(0), scorer))
-            results.append(counted | {"bits_per_byte": None})  # a count is no likelihood
+            results.append(counted | {"bits_per_byte": None})  # a count is not a likelihood
     return results
 
 

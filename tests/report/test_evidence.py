@@ -1,4 +1,4 @@
-"""The table of all our tests, the verdicts that are pooled from it, and the README's findings."""
+"""The table of all our experiments, the verdicts that are pooled from it, and the README's findings."""
 
 import re
 from dataclasses import replace
@@ -18,37 +18,41 @@ from support.paths import ROOT
 def made_up(first_seed, differences):
     by_seed = dict(enumerate(differences, start=first_seed))
     where = "study", "model", setup_of("femto/gpt-lasting"), "text"
-    return evidence.Test("raf", "gelu", evidence.LOSS, paired(differences), len(differences), *where, by_seed=by_seed)
+    return evidence.PairedExperiment(
+        "raf", "gelu", evidence.LOSS, paired(differences), len(differences), *where, by_seed=by_seed
+    )
 
 
 def test_pooling_is_that_of_paule_and_mandel():
     noise = np.array([1, -1, 2, -2, 0.5, -0.5]) / 1000
-    tests = [made_up(10 * i, list(mean + i * noise)) for i, mean in enumerate([-0.02, -0.004, 0.003, -0.01], start=1)]
-    means, errors = np.array([(test.estimate.mean, test.estimate.error) for test in tests]).T
+    effects = [-0.02, -0.004, 0.003, -0.01]
+    experiments = [made_up(10 * i, list(effect + i * noise)) for i, effect in enumerate(effects, start=1)]
+    means, errors = np.array([(experiment.estimate.mean, experiment.estimate.error) for experiment in experiments]).T
 
     def excess(tau):
         weights = 1 / (errors**2 + tau**2)
-        return weights @ (means - np.average(means, weights=weights)) ** 2 - (len(tests) - 1)
+        return weights @ (means - np.average(means, weights=weights)) ** 2 - (len(experiments) - 1)
 
     weights = 1 / (errors**2 + optimize.brentq(excess, 0, 1) ** 2)
-    estimate = pooled.pool(tests)
+    estimate = pooled.pool(experiments)
     expected = np.average(means, weights=weights), weights.sum() ** -0.5, 3
     assert (estimate.mean, estimate.error, estimate.degrees) == pytest.approx(expected, rel=1e-3)
 
 
 def test_a_repeat_on_the_same_seeds_adds_no_certainty():
-    test = made_up(0, [-0.01, -0.02, 0.0, -0.03, 0.01, -0.01])
-    assert pooled.pool([test, replace(test, source="another")]) == test.estimate
+    experiment = made_up(0, [-0.01, -0.02, 0.0, -0.03, 0.01, -0.01])
+    assert pooled.pool([experiment, replace(experiment, source="another")]) == experiment.estimate
 
 
 @pytest.mark.slow
 def test_every_file_of_paired_runs_is_in_the_table():
-    in_table = {test.source for test in evidence.all_tests()} | {name for source in SOURCES for name in source.more}
+    in_table = {experiment.source for experiment in evidence.all_experiments()}
+    in_table |= {name for source in SOURCES for name in source.more}
     files = {path.name.removesuffix("-runs.csv") for path in RESULTS.glob("*-runs.csv")}
     one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
     settings = {"ladder-rates", "polycom-rates", "polynorm-settings", "polynorm-rates", "raft-sizes-decay"}
     same_runs = {"findings-epyc"}  # on another processor
-    # Unequal budgets, and attention. The last two are read under other names.
+    # The first two compare token budgets and kinds of attention. The last two are read under other names.
     others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
     assert files - in_table == one_activation | settings | same_runs | others
 
@@ -57,9 +61,9 @@ def test_every_file_of_paired_runs_is_in_the_table():
 def test_the_readmes_findings_are_the_pooled_ones():
     findings = re.findall(r"^- \*\*\[(?:RAF|Poly\w+)\].*", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE)
     for sentence, claim in zip(findings, pooled.IN_FIGURE.values(), strict=True):
-        number = max(map(abs, claim.estimate.interval())) if "to within" in sentence else abs(claim.estimate.mean)
+        number = max(map(abs, claim.estimate.interval())) if "no gain" in sentence else abs(claim.estimate.mean)
         depends = claim.verdict == "depends on the set-up"
         numbers = re.findall(r"\d\.\d+", claim.summary) if depends else [f"{number:.3f}"]
         assert re.findall(r"\d\.\d+", sentence) == numbers
         assert ("no gain" in sentence) == (claim.verdict == "inconclusive")
-        assert ("every long test" in sentence) == (claim.n_in_favour == len(claim.pooled_tests))
+        assert ("in every" in sentence) == (claim.n_in_favour == len(claim.pooled_experiments))
