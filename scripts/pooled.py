@@ -358,7 +358,8 @@ be wider.
 plateau](../results/raft-details.md#berts-that-stall-on-a-loss-plateau), and a few others. The column `not_pooled` \
 gives the reason.
 - **Some runs are not in the file:** runs that only tuned a learning rate or chose a recipe, the experiments on \
-[attention](../attention.md) and on [unequal token budgets](../try.md#what-a-gain-is-worth), and the fine-tuning runs \
+[attention](../attention.md) and on [unequal token budgets](../try.md#the-equivalent-in-training-tokens), and the \
+fine-tuning runs \
 of a single pair of stalled BERTs.
 - For three small studies, we kept only [the results](../results/record/without-runs.csv), and not the individual runs.
 
@@ -374,7 +375,7 @@ between seeds, the column counts the subsets.
 | default init | `plain` | the usual random weights |
 | zero-init | `quiet` | output projections initialised to zero, and attention with a recency bias |
 | local-attention init | `local` | a BERT whose heads [start by attending to nearby \
-tokens](../recipes.md#attention-that-starts-local) |
+tokens](../recipes.md#local-attention-initialisation) |
 
 In the CSV file, `decoder` in the column `kind` means a dense GPT, `text` is the training corpus, and \
 `tokens_a_parameter` is tokens per parameter. The "tasks that count" are the \

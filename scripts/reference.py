@@ -95,7 +95,7 @@ def pages() -> dict[Path, str]:
         ),
         "finetuning-settings": _keys_page(
             "Fine-tuning settings",
-            "Change these settings [with `--set`](../tasks.md#settings), or in a study file.",
+            "Change these settings [with `--set`](../tasks.md#hyperparameters-and-data-splits), or in a study file.",
             SETTINGS,
             "tasks",
         ),

@@ -55,10 +55,11 @@ class Claim(Section):
     model: str | None = None
     """the name of the recipe that the claim is about; null: every model of the study"""
     measure: Quantity | None = None
-    """[the metric to compare](studies.md#measures); null: the score on `task`, or the loss if there is no task"""
+    """[the metric to compare](studies.md#metrics); null: the score on `task`, or the loss if there is no task"""
     task: str | None = None
     """one task or evaluation corpus. `glue`, `zero-shot`, `probes` (the synthetic tasks) or `texts` (the evaluation
-    corpora) selects [the mean](statistics.md#several-tasks) over that group. Without a task, the loss is the validation
+    corpora) selects [the mean](statistics.md#means-over-tasks) over that group. Without a task, the loss is the
+    validation
     loss after pre-training"""
     train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_checked_train_size)] = None
     """restricts the claim to fine-tuning with this many training examples; null: the claim must hold at every
@@ -70,7 +71,9 @@ class Claim(Section):
     """the minimum difference that is claimed, in the metric's unit"""
     about: Literal["result", "shapes"] = "result"
     """`result`: the claim is about the `measure`. `shapes`: it says that the functions learned in pre-training [differ
-    by layer](statistics.md#shapes-by-layer), and takes no `against`, `task`, `direction` or `margin`"""
+    by
+   
+    layer](statistics.md#do-the-learned-functions-differ-by-layer), and takes no `against`, `task`, `direction` or `margin`"""
     paper: Annotated[str, BeforeValidator(_as_text)] = ""
     """the published difference, as a number or in words; it is shown beside yours. For a score on one task, the report
     says whether your confidence interval contains that number"""

@@ -66,7 +66,7 @@ class FinetuneSettings(Section):
     train_size: Positive | None = None
     """the number of training examples; null: all"""
     tune: Annotated[str, AfterValidator(_known_mode)] = FULL
-    """[which parameters are trained](#which-parameters)"""
+    """[which parameters are trained](#freezing-parameters)"""
     protocol: Literal["raft", "official"] = "raft"
     """the data on which the best epoch is selected (the selection set). `raft`: a held-out part of the training set.
     `official`: the development set, on which the score is also reported"""
@@ -83,13 +83,14 @@ class FinetuneSettings(Section):
     """the maximum sequence length in tokens. It cannot exceed the model's pre-training length, or its recipe's
     `finetuning.length`. For a table with longer rows, that upper limit replaces this default"""
     lr: PositiveFloat = 5e-5
-    """peak learning rate of the weights. A GPT has [another default](tasks.md#a-gpt), and the recipe's `finetuning.lr`
+    """peak learning rate of the weights. A GPT has [another default](tasks.md#fine-tuning-a-gpt), and the recipe's
+    `finetuning.lr`
     overrides either default"""
     activation_lr: PositiveFloat | None = None
     """learning rate of the activations' coefficients (their trainable parameters); null: 1e-3 if they are whitened,
     otherwise `lr` times the activation's own multiplier, which is usually 1"""
     activation_whiten: bool | None = None
-    """trains the coefficients in [whitened coordinates](recipes.md#whitening-and-clipping-apart), a form of
+    """trains the coefficients in [whitened coordinates](recipes.md#whitening-and-separate-gradient-clipping), a form of
     preconditioning; null: on if the activation was swapped into a trained model"""
     activation_clip_apart: bool | None = None
     """separate gradient clipping: clips the coefficients' gradient separately from the weights'; null: on if the

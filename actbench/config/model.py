@@ -157,26 +157,28 @@ class ModelSection(Section):
     n_heads: Positive
     """number of attention heads"""
     d_ff: Positive
-    """hidden width of a feed-forward block with GELU; for other activations, see [Matched size](#matched-size)"""
+    """hidden width of a feed-forward block with GELU; for other activations, see [Matched size](#parameter-matching)"""
     dropout: Annotated[float, Field(ge=0, lt=1)] = 0.1
     """dropout probability, the same for every dropout layer"""
     activation: ActivationSpec = ActivationSpec(name="gelu")
     """the activation of every feed-forward block; [Activations](activations.md) lists the options. With
-    `replaces_block: true` it names a module that replaces [the whole block](your-own-activation.md#a-whole-block)"""
+    `replaces_block: true` it names a module that replaces
+    [the whole block](your-own-activation.md#a-custom-feed-forward-block)"""
     activation_overrides: Several[ActivationOverride] = ()
-    """[other activations for individual layers](#which-activation-goes-where) or for the pooler"""
+    """[other activations for individual layers](#activations-per-layer) or for the pooler"""
     ffn_width: Literal["matched", "matched_flops", "fixed"] = "matched"
-    """how the feed-forward width is [adjusted to the activation](#matched-size). `matched`: the same parameter count as
+    """how the feed-forward width is [adjusted to the activation](#parameter-matching). `matched`: the same parameter
+    count as
     with GELU; `matched_flops`: the same FLOPs; `fixed`: always `d_ff`"""
     activation_scale: Literal["as_written", "matched"] = "as_written"
-    """`as_written`: unscaled. `matched`: [scale-matched to GELU](#matched-scale), so each block's activation f becomes
+    """`as_written`: unscaled. `matched`: [scale-matched to GELU](#scale-matching), so each block's activation f becomes
     c f(k x)"""
     attention: Literal["softmax", "based", "rebased"] = "softmax"
     """the function that turns scores into [attention weights](attention.md)"""
     attention_start: Literal["random", "local", "local_and_matching"] = "random"
     """the attention initialisation. `random`: the default init. `local`: local-attention init, in which each head
-    [initially attends to a neighbouring token](#attention-that-starts-local); for a BERT with rotary positions.
-    `local_and_matching`: half of the heads [attend to identical tokens](#a-bert-that-compares-two-texts) instead"""
+    [initially attends to a neighbouring token](#local-attention-initialisation); for a BERT with rotary positions.
+    `local_and_matching`: half of the heads [attend to identical tokens](#a-bert-for-sentence-pair-tasks) instead"""
     init_std: PositiveFloat | Literal["small"] = 0.02
     """standard deviation of the initial weights; `small`: sqrt(2 / (5 `d_model`)), as in PolyCom's code"""
 
@@ -281,10 +283,10 @@ class GptSection(ModelSection):
     """`llama` only. RMSNorm of all queries and of all keys before they are split into heads, as in OLMoE"""
     recency_bias: bool = False
     """`llama` only. Adds an ALiBi-style bias, so that [attention prefers recent
-    tokens](#attention-that-prefers-recent-tokens)"""
+    tokens](#recency-bias)"""
     copying_heads: Annotated[Integer, Field(ge=0)] = 0
     """`llama` only. The number of heads per layer that are set up as induction heads, to [copy from the
-    context](#a-decoder-that-copies)"""
+    context](#a-gpt-that-copies-from-its-context)"""
     moe: MoeSection | None = None
     """`llama` only. A [mixture of experts](#mixtures-of-experts) in place of every feed-forward block"""
     norm_eps: PositiveFloat = 1e-5

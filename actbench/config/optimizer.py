@@ -29,7 +29,8 @@ class ActivationOptimizer(Section):
     unfreeze_after: Positive | None = None
     """keeps the coefficients frozen for this many steps, and then trains them"""
     whiten: bool = False
-    """trains the coefficients in [whitened coordinates](#whitening-and-clipping-apart), a form of preconditioning; on
+    """trains the coefficients in [whitened coordinates](#whitening-and-separate-gradient-clipping), a form of
+    preconditioning; on
     by default if the activation was swapped into a trained model"""
     clip_apart: bool = False
     """separate gradient clipping: clips the coefficients' gradient by its own norm, separately from the weights'; on by

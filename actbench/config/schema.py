@@ -82,8 +82,8 @@ class BatchSection(Section):
     """document masking: in a GPT, each token attends only to its own document; needs a `byte_bpe` tokenizer"""
     echo: Fraction = 0.0
     """span-repetition augmentation: the fraction of training sequences whose second part repeats spans of the first. It
-    teaches [a BERT to compare two texts](#a-bert-that-compares-two-texts), and [a GPT to
-    copy](#a-decoder-that-copies)"""
+    teaches [a BERT to compare two texts](#a-bert-for-sentence-pair-tasks), and [a GPT to
+    copy](#a-gpt-that-copies-from-its-context)"""
 
     @model_validator(mode="after")
     def _micro_batches_are_equal(self) -> BatchSection:
@@ -241,7 +241,7 @@ class Recipe(Section):
     logging: LoggingSection = LoggingSection()
     """what is logged, and where"""
     finetuning: FinetuningSection = FinetuningSection()
-    """[defaults for fine-tuning this model later](#a-bert-that-compares-two-texts)"""
+    """[defaults for fine-tuning this model later](#a-bert-for-sentence-pair-tasks)"""
     start: StartSection | None = None
     """a warm start, written by `--from`: the parent run's folder (`run`), the hash of its `weights`, its context length
     (`positions`), and the number of sequences that it already trained on (`skipped_sequences`)"""

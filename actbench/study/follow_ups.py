@@ -94,19 +94,20 @@ class FinetuneFollowUp(BaseFollowUp):
     """Fine-tunes each model on every task, once for each seed."""
 
     finetune: str
-    """what to fine-tune on: `table` ([with more keys](tasks.md#your-own-table)), `squad`, `squad_v2`, `glue` or
+    """what to fine-tune on: `table` ([with more keys](tasks.md#your-own-dataset)), `squad`, `squad_v2`, `glue` or
     `probes` (built-in synthetic tasks). The last two take a list of `tasks`"""
     seeds: Annotated[Several[Seed], Field(min_length=1)]
     """fine-tuning seeds; each determines the subset of training examples, their order and the head's initial weights"""
     draws: Literal["shared", "per_pair"] | None = None
     """how the random subsets of the training examples are chosen. `per_pair` adds 1000 times the pre-training seed to
-    `seeds`, so each pair gets [its own subsets](studies.md#follow-ups). `shared`: all pairs get the same subsets. null:
+    `seeds`, so each pair gets [its own subsets](studies.md#downstream-jobs). `shared`: all pairs get the same subsets.
+    null:
     `per_pair` if there is a `train_size` and the study has several pre-training seeds, and `shared` otherwise"""
     data: PathText | None = None
     """the folder of the task data, relative to the working folder; null or `hub` downloads the data. Not for
     `probes`"""
     settings: FinetuneSettings = FinetuneSettings()
-    """[the fine-tuning hyperparameters](tasks.md#settings)"""
+    """[the fine-tuning hyperparameters](tasks.md#hyperparameters-and-data-splits)"""
     grid: FinetuneGrid = FinetuneGrid()
     """a grid search: settings with lists of values. The best combination is chosen on the selection set, which is held
     out from the training set"""

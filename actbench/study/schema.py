@@ -42,13 +42,14 @@ class Experiment(Section):
     """while an activation's best `optimizer.lr` is at an end of its grid, adds one more learning rate beyond that
     end"""
     interpolate_grid: bool = False
-    """trains [between the grid's learning rates](statistics.md#tuned-rates), at the vertex of the parabola through the
+    """trains [between the grid's learning rates](statistics.md#tuned-learning-rates), at the vertex of the parabola
+    through the
     best `optimizer.lr` and its two neighbours"""
     extrapolate_grid: bool = False
     """skips tuning for the largest model. Each activation's `optimizer.lr` is [extrapolated](studies.md#model-sizes)
     from its best values in the smaller models"""
     follow_ups: Several[FollowUp] = ()
-    """[downstream jobs](#follow-ups) for each pre-trained model: fine-tuning, evaluation and analysis"""
+    """[downstream jobs](#downstream-jobs) for each pre-trained model: fine-tuning, evaluation and analysis"""
 
     @property
     def values_by_key(self) -> list[tuple[str, list[Any]]]:
@@ -88,20 +89,21 @@ class Study(Section):
     first_looks: dict[str, str] = Field(default_factory=dict)
     """short runs, for an early result: maps a model to the same model with fewer steps on the same seeds, by recipe
     name, as in `{gpt-nano: gpt-short}`. The study then reports [what fraction of an early gain
-    remains](studies.md#a-first-look)"""
+    remains](studies.md#short-runs-for-an-early-result)"""
     comparisons: Several[PlannedComparison] = ()
     """comparisons besides those with the baseline, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN
     """the equivalence margin, in nats: the smallest difference in loss [that
     matters](statistics.md#better-worse-equivalent-or-inconclusive)"""
     exchange_rate: bool = False
-    """expresses each difference in loss as [its equivalent in training tokens](#what-a-gain-is-worth). For that, the
+    """expresses each difference in loss as [its equivalent in training tokens](#the-equivalent-in-training-tokens).
+    For that, the
     baseline is also trained on two thirds of its budget"""
     beside_evidence: bool = False
     """shows the study's differences for RAF, PolyNorm and PolyReLU beside [our published results](results.md) for the
     same models"""
     approximation: ApproximationSection | None = None
-    """function approximation: [fits small networks to smooth functions](runs.md#looking-into-models)"""
+    """function approximation: [fits small networks to smooth functions](runs.md#analysing-trained-models)"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
     """the sweeps to run, each over one base recipe"""
     record: str = "stated.json"

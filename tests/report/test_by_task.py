@@ -256,7 +256,7 @@ def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
     stated = PlannedComparison(activation="raf", against="raf (tune=fixed-activation)")
     claim = Claim(text="RAF is better.", activation="raf", task="squad")
     _, with_all, on_squad = suite_tables(compare_runs(runs, "gelu", stated=[stated], claim_of=claim.is_about))
-    page = (ROOT / "docs/results/raft.md").read_text("utf-8").replace("\\", "")
+    page = "".join(file.read_text("utf-8") for file in ROOT.glob("docs/results/raft*.md")).replace("\\", "")
     for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
         assert " | ".join(row.cells[1:]) in page
 
