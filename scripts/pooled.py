@@ -359,8 +359,7 @@ plateau](../results/raft-details.md#berts-that-stall-on-a-loss-plateau), and a f
 gives the reason.
 - **Some runs are not in the file:** runs that only tuned a learning rate or chose a recipe, the experiments on \
 [attention](../attention.md) and on [unequal token budgets](../try.md#the-equivalent-in-training-tokens), and the \
-fine-tuning runs \
-of a single pair of stalled BERTs.
+fine-tuning runs of a single pair of stalled BERTs.
 - For three small studies, we kept only [the results](../results/record/without-runs.csv), and not the individual runs.
 
 ## How to read the tables

@@ -70,10 +70,9 @@ class Claim(Section):
     margin: NonNegativeFloat = 0.0
     """the minimum difference that is claimed, in the metric's unit"""
     about: Literal["result", "shapes"] = "result"
-    """`result`: the claim is about the `measure`. `shapes`: it says that the functions learned in pre-training [differ
-    by
-   
-    layer](statistics.md#do-the-learned-functions-differ-by-layer), and takes no `against`, `task`, `direction` or `margin`"""
+    """`result`: the claim is about the `measure`. `shapes`: it says that the functions learned in pre-training
+    [differ by layer](statistics.md#do-the-learned-functions-differ-by-layer), and takes no `against`, `task`,
+    `direction` or `margin`"""
     paper: Annotated[str, BeforeValidator(_as_text)] = ""
     """the published difference, as a number or in words; it is shown beside yours. For a score on one task, the report
     says whether your confidence interval contains that number"""

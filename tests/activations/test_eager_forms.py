@@ -41,7 +41,7 @@ def value_and_gradients(function, activation, x, **options):
 def test_values_and_gradients_are_the_formulas(name, options, shape):
     activation, x = activation_and_input(name, shape, **options)
     by_hand = value_and_gradients(activation, activation, x)
-    assert "ByHand" in by_hand[0].grad_fn.name()
+    assert "EagerFunction" in by_hand[0].grad_fn.name()
     assert_close(by_hand, value_and_gradients(activation.compute, activation, x), rtol=1e-10, atol=1e-10)
 
 

@@ -194,8 +194,8 @@ def test_the_note_on_correction_names_the_row_that_is_tested_alone(tmp_path):
             runs += tuned(model(tmp_path, activation, seed), {"cola": 10, "rte": 50}, i * gain)
     (claimed,) = suite_tables(compare_runs(runs, "gelu", claim_of=Claim(**ON_GLUE).is_about))
     (other,) = suite_tables(compare_runs(runs, "gelu"))
-    assert claimed.notes[1].endswith("of 2 comparisons. Pre-registered claims are not corrected: silu.")
-    assert other.notes[1].endswith("of 3 comparisons.")
+    assert claimed.notes[1].endswith("for 2 comparisons. Pre-registered claims are not corrected: silu.")
+    assert other.notes[1].endswith("for 3 comparisons.")
 
 
 @pytest.mark.parametrize(("of_untrained", "verdict"), [(32.5, "inconclusive"), (25, "worse")])
