@@ -13,9 +13,10 @@ from actbench.training.plan import Plan
 
 @dataclass(frozen=True)
 class Node:
-    """One pre-training run, or a published checkpoint, with its downstream jobs. A grid's tuning run is a Node too.
+    """A node of a study's job graph: one pre-training run or published checkpoint, with its downstream jobs.
 
-    The base class has a single plan. In the subclasses, the plan depends on the results of tuning runs.
+    A plan is a resolved run configuration with its output folder. The base class has a single plan. In the subclasses,
+    `plans` has one for each grid point, and tuning runs choose among them. A tuning run is a Node too.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
@@ -33,7 +34,7 @@ class Node:
 
     @property
     def shortens(self) -> "Node | None":
-        """The node whose run this node repeats with a smaller budget, if any."""
+        """The full-length node, if this node is a copy of it with a smaller budget."""
         return None
 
     @property
@@ -43,7 +44,7 @@ class Node:
 
     @property
     def plan(self) -> Plan | ImportPlan:
-        """The run's plan; the first point's plan while tuning runs are pending."""
+        """The run's plan. While tuning runs are pending, this is the plan of the first grid point."""
         return self.plans[self.best or 0]
 
     @property
@@ -52,7 +53,7 @@ class Node:
         return Run(self.plan.folder)
 
     def has_run(self, run_id: str) -> bool:
-        """Whether `run_id` is the node's run at any point of its grid."""
+        """Whether `run_id` belongs to one of the node's candidate plans."""
         return any(plan.folder.name == run_id for plan in self.all_plans)
 
     @property

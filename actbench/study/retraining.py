@@ -14,7 +14,7 @@ from actbench.training.identity import name_prefix
 from actbench.training.plan import Plan
 
 HASH = "[0-9a-f]" * 8  # a glob for the hash at the end of a run's name
-NAMED_KEYS = 3
+MAX_KEYS_SHOWN = 3
 WITHOUT_EFFECT = "Every such key is part of a run's name, even if it has no effect"
 
 
@@ -32,7 +32,7 @@ def retraining_notes(graph: Graph) -> list[str]:
             counts[node.activation, min(differences, key=len), bool(plan.model["activation_parameters"])] += 1
     notes = []
     for (activation, keys, has_coefficients), n_runs in counts.items():
-        named = join([*keys[:NAMED_KEYS], *(["more"] if len(keys) > NAMED_KEYS else [])])
+        named = join([*keys[:MAX_KEYS_SHOWN], *(["more"] if len(keys) > MAX_KEYS_SHOWN else [])])
         note = f"{activation} is trained again, in {plural(n_runs, 'run')}: the finished runs differ in {named}."
         if not has_coefficients and all(key.startswith("optimizer.activation") for key in keys):
             note += f" {WITHOUT_EFFECT}: {activation} has no coefficients. A class can set its own lr_multiplier."
@@ -51,7 +51,7 @@ def _differing_keys(recipe: Recipe, run: Run) -> tuple[str, ...]:
 def _settings(recipe: Recipe) -> dict[str, object]:
     """Returns the recipe's settings for comparison, without logging, checkpointing and the activation's name.
 
-    The name is left out because a run records a user's activation under the name of its own copy of the file.
+    The name is left out: each run copies the user's file and stores the copy's path, so the names would always differ.
     """
     left_out = {"logging": True, "checkpoint": True, "model": {"activation": {"name"}}}
     return recipe.model_dump(mode="json", exclude=left_out)  # type: ignore[arg-type]

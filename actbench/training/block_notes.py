@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from actbench.activations.arguments import BLOCK_HINT, RESIZE
 from actbench.activations.custom.blocks.arguments import without_settings
-from actbench.activations.custom.blocks.behaviour import biased_layers, dropout_rates, is_noisy
+from actbench.activations.custom.blocks.behaviour import biased_layers, dropout_rates, is_stochastic
 from actbench.activations.custom.blocks.blueprint import observing
 from actbench.activations.custom.blocks.hints import (
     option_against,
@@ -104,8 +104,8 @@ def block_faults(model: BertSection | GptSection, custom: CustomBlock) -> Iterat
     elif model.family == "gpt" and model.init_outputs == "zero" and not learns_from_zero(custom.blueprint):
         reason = "cannot learn if its output projection is zero-initialised, like the built-in block's"
         yield f"{reason} (to initialise both alike: --set model.init_outputs=scaled)"
-    if custom.blueprint.cls.draws is not True and is_noisy(custom.blueprint):
-        hint = option_against(custom.blueprint, is_noisy) or "take the noise out"
+    if custom.blueprint.cls.draws is not True and is_stochastic(custom.blueprint):
+        hint = option_against(custom.blueprint, is_stochastic) or "take the noise out"
         reason = "is random in training, which regularises it, and the built-in block is not"
         yield f"{reason} (if that is meant, set `draws = True` in its class; otherwise {hint})"
 

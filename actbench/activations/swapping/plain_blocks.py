@@ -1,4 +1,4 @@
-"""Converts gated blocks into the ungated ("plain") blocks in which `try` trains a single-input activation.
+"""Converts gated feed-forward blocks (GLU) into the ungated ("plain") two-layer MLPs that `try` trains.
 
 An ungated block is nn.Sequential(up, activation, down). The model's config cannot describe it, so `restore` rebuilds it
 from the saved tensors. D is the model's width and F the gated block's inner width. The ungated block has the inner
@@ -24,7 +24,10 @@ BY_HAND = "build it as nn.Sequential(up, nn.GELU(), down), 1.5 times as wide, an
 
 @contextlib.contextmanager
 def made_plain(model: nn.Module, where: str | Sequence[str] | None) -> Iterator[list[str]]:
-    """Converts the selected gated blocks, and yields `where` for the converted model. Reverts on an exception."""
+    """Converts the gated blocks that match the name patterns in `where`. Reverts on an exception.
+
+    Yields the name patterns that select the same activations after the conversion.
+    """
     with evaluating(model), torch.inference_mode(False), torch.no_grad():
         chosen = choose(model, all_slots(model), where)
         blocks = {_block_name(slot): _from_gated(slot) for slot in chosen if slot.is_gated}
@@ -45,7 +48,7 @@ def plain_as_saved(
     blocks = {}
     for activation in activations:
         saved_at, _, part = activation.removesuffix(".").rpartition(".")
-        # The model may have gained or lost a head, and with it a prefix such as "model.".
+        # The checkpoint may be of a model with or without a task head, so key prefixes such as "model." can differ.
         places = [slot for slot in gated if _is_same_module(_block_name(slot), saved_at)]
         keys = [key for key in state if key.startswith(f"{saved_at}.") and not key.startswith(activation)]
         weights = {key.removeprefix(f"{saved_at}.") for key in keys} - {f"{UP}.bias", f"{DOWN}.bias"}
@@ -107,7 +110,7 @@ def _layers(slot: Slot) -> list[nn.Module]:
     block, name = slot.parent, _block_name(slot)
     layers = [part for part in block.children() if matrix_of(part)]
     others = [part for part in block.children() if part not in layers and part is not slot.get()]
-    # P is a dropout probability.
+    # `p` is nn.Dropout's probability.
     has_other_parts = any(list(part.parameters()) or getattr(part, "p", 0) for part in others)
     has_simple_layers = all(dict(layer.named_parameters()).keys() - {"bias"} == {"weight"} for layer in layers)
     if name and layers and has_simple_layers and not has_other_parts and not list(block.parameters(recurse=False)):

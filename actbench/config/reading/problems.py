@@ -1,4 +1,4 @@
-"""Turns a recipe's validation errors into problems with file, line, dotted key and the nearest valid value."""
+"""Turns pydantic's validation errors into messages for users, with file, line, key and the nearest valid value."""
 
 import types
 from collections.abc import Iterator
@@ -87,7 +87,8 @@ def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> K
     after_tag = False
     for i, part in enumerate(loc):
         if not after_tag and isinstance(data, dict) and part in [data.get(tag) for tag in TAGS]:
-            after_tag = True  # the tag comes first, and may have the name of a key: corpus.files
+            # pydantic puts the union's tag before the field's name, and the two can be equal, as in corpus.files.
+            after_tag = True
             continue
         is_index = isinstance(data, list) and isinstance(part, int) and part < len(data)
         is_key = isinstance(data, dict) and part in data
@@ -134,7 +135,7 @@ def _known_keys(section: type[BaseModel], data: Any, path: Key = ()) -> Iterator
         if not choices:
             continue
         value = as_mapping(data).get(name)
-        if get_origin(field.annotation) in (list, tuple, dict):  # several sections, by number or by name
+        if get_origin(field.annotation) in (list, tuple, dict):  # a list or dict of sections
             for label, item in children(value):
                 yield from _known_keys(_chosen_section(choices, item), item, (*path, name, label))
         else:

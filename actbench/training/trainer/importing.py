@@ -42,7 +42,7 @@ from actbench.training.trainer.record import (
     KEY,
     NO_TOKENIZER,
     Record,
-    check_names_no_code,
+    check_no_custom_code,
     note_deviation,
     read_record,
     uncompiled_name,
@@ -133,7 +133,7 @@ def _read(file: Path, trust_code: bool) -> Saved:
             arguments = json.loads(checkpoint[KEY])
         written = json.loads(json.dumps(arguments["recipe"]))  # a name given as bytes would evade the check below
         if not trust_code:
-            check_names_no_code(written, where, "--trust-code")
+            check_no_custom_code(written, where, "--trust-code")
         step = int(checkpoint["global_step"])
         weights = _weights_of_model(checkpoint["state_dict"])
     except (LookupError, TypeError, ValueError, AttributeError):

@@ -106,7 +106,9 @@ class TrainingModule(RecipeModule):
         changed = []
         if "recipe" in self._record:
             saved = read_recorded(self._record["recipe"], "the checkpoint's recipe")
-            changed = record.changed_keys(saved, self.recipe, record.OF_STATE if resumes else record.OF_WEIGHTS)
+            changed = record.changed_keys(
+                saved, self.recipe, record.MUST_MATCH_TO_RESUME if resumes else record.MUST_MATCH_TO_LOAD
+            )
         elif resumes and is_users_model(self.model):
             self._record["plain_adamw"] = True
         self._check_tokenizer()  # before weights of another vocabulary fail to load

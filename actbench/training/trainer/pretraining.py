@@ -41,7 +41,7 @@ from actbench.training.trainer.checks import (
 )
 from actbench.training.trainer.data import PretrainingData, is_whole_epoch
 from actbench.training.trainer.module import TrainingModule
-from actbench.training.trainer.record import check_names_no_code, edited_activations, note_deviation, uncompiled_name
+from actbench.training.trainer.record import check_no_custom_code, edited_activations, note_deviation, uncompiled_name
 from actbench.training.trainer.watch import (
     Watch,
     described,
@@ -71,7 +71,7 @@ class PretrainingModule(TrainingModule):
         if isinstance(recipe, Mapping):  # `load_from_checkpoint` gives it as it was saved
             written = json.loads(json.dumps(dict(recipe)))  # a name given as bytes would evade the check below
             if _trust_code.get() is False:
-                check_names_no_code(written, "the checkpoint", "load_from_checkpoint(path, trust_code=True)")
+                check_no_custom_code(written, "the checkpoint", "load_from_checkpoint(path, trust_code=True)")
             recipe = read_recorded(written, "the checkpoint's recipe")
         check_is_recipe(recipe)
         tokens = None

@@ -17,15 +17,15 @@ from actbench.store.index import changes
 from actbench.store.rows import Row
 
 KEY = "actbench"  # of the record in a checkpoint
-NO_TOKENIZER = "this checkpoint of 0.5.0 does not hold its tokenizer, which is rebuilt from the recipe's corpus"
+NO_TOKENIZER = "this checkpoint was written by actbench 0.5.0 and does not hold its tokenizer, which is rebuilt from the recipe's corpus"
 
 # Prefixes of the recipe keys that do not affect training with a Trainer.
-WITHOUT_EFFECT = ("name", "hardware.", "logging.", "checkpoint.", "finetuning.", "start.run", "validation.every_steps")
-# Prefixes of the keys that must match a checkpoint. The weights depend on the model, the optimiser state on the
-# parameter groups, and the position in the corpus on the batch size.
-OF_WEIGHTS = ("model.",)
-OF_STATE = (
-    *OF_WEIGHTS,
+IGNORED_KEYS = ("name", "hardware.", "logging.", "checkpoint.", "finetuning.", "start.run", "validation.every_steps")
+# Prefixes of the keys that must match a checkpoint's to load its weights.
+MUST_MATCH_TO_LOAD = ("model.",)
+# To resume, the optimiser state and the position in the corpus must be valid too.
+MUST_MATCH_TO_RESUME = (
+    *MUST_MATCH_TO_LOAD,
     "optimizer.kind",
     "optimizer.activation",
     "batch.sequences",
@@ -37,10 +37,10 @@ CHANGEABLE = ("model.dropout", "model.mask_fraction")
 
 
 class Record(TypedDict, total=False):
-    """How a module's weights were trained. Checkpoints of 0.5.0 hold at most the recipe."""
+    """How a module's weights were trained. Checkpoints written by actbench 0.5.0 hold at most the recipe."""
 
     recipe: dict[str, Any]
-    plain_adamw: bool  # training of a user's model started under 0.5.0, and keeps its parameter groups
+    plain_adamw: bool  # training began with actbench 0.5.0, and resumes with that version's parameter groups
     # Only with PretrainingData.
     tokenizer: str  # its JSON
     data: schema.DataRecord
@@ -71,7 +71,7 @@ def read_record(checkpoint: Mapping[str, Any], where: str) -> Record:
 def note_deviation(record: Record, reason: str) -> None:
     """Adds a deviation from the recipe to the record's "departures", unless it is already there.
 
-    `reason` is hashed when the run is imported, so rewording it changes which runs are paired.
+    Do not reword a `reason`: it is part of the hash that decides which imported runs are paired.
     """
     record["departures"] = sorted({*record.get("departures", ()), reason})
 
@@ -79,7 +79,7 @@ def note_deviation(record: Record, reason: str) -> None:
 def changed_keys(saved: Recipe, recipe: Recipe, fixed: tuple[str, ...]) -> list[str]:
     """Returns the keys in which `recipe` differs from `saved`. Raises BadInput for a key with a prefix in `fixed`."""
     changed = changes(_values(saved), _values(recipe))
-    keys = [key for key in changed if not key.startswith(WITHOUT_EFFECT)]
+    keys = [key for key in changed if not key.startswith(IGNORED_KEYS)]
     problems = []
     for key in keys:
         if key.startswith(fixed) and key not in CHANGEABLE:
@@ -128,7 +128,7 @@ def check_same_corpus(saved: Recipe, recipe: Recipe) -> None:
         raise BadInput(Problem(message, key="corpus", hint=hint))
 
 
-def check_names_no_code(written: Mapping[str, Any], where: str, option: str) -> None:
+def check_no_custom_code(written: Mapping[str, Any], where: str, option: str) -> None:
     """Raises BadInput if building the model of a checkpoint's recipe, given as JSON data, would run code."""
     if names := dict.fromkeys(_code_in(written.get("model"))):
         hint = f"read it, then allow it with {option}"

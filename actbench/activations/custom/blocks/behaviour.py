@@ -1,4 +1,4 @@
-"""Detects how a block differs from the built-in block: dropout, a residual connection, biases and frozen weights."""
+"""Detects what a user's feed-forward module adds: dropout, a residual connection, biases or frozen weights."""
 
 import functools
 from collections.abc import Callable, Collection, Sequence
@@ -16,7 +16,7 @@ from actbench.activations.custom.faults import are_close, matrix_parameters, per
 DROPOUT_MODULES = (nn.Dropout, nn.Dropout1d, nn.Dropout2d, nn.AlphaDropout)
 DROPOUT_FUNCTIONS = (F.dropout, F.dropout1d, F.dropout2d, F.alpha_dropout)  # called by those modules
 TOKENS = 64
-CALLS = 256  # stochastic depth samples only one number per call, and its drop probability may be as low as 0.02
+CALLS = 256  # forward passes for detecting randomness: enough to catch stochastic depth with p = 0.02
 
 
 class WithoutDropout(TorchFunctionMode):
@@ -70,7 +70,7 @@ def dropout_rates(block: Any) -> set[float]:
 
 @functools.lru_cache  # called for every layer
 def unwanted_dropout(factory: BlockFactory) -> tuple[float, ...]:
-    """Returns the dropout probabilities that the user did not ask for: those that do not depend on any option."""
+    """Returns the dropout probabilities that are hard-coded or defaults, and not set by an option in the recipe."""
     with observing():
         probabilities = dropout_rates(factory.build())
         if not probabilities:
@@ -103,7 +103,7 @@ def unwanted_dropout_calls(factory: BlockFactory) -> tuple[float, ...]:
         return tuple(dropout_rates(block).intersection(probabilities))
 
 
-def is_noisy(factory: BlockFactory) -> bool:
+def is_stochastic(factory: BlockFactory) -> bool:
     """Whether the block's output is random in training mode for a reason other than torch's dropout."""
     with observing():
         block = perturbed(factory.build())
@@ -113,7 +113,7 @@ def is_noisy(factory: BlockFactory) -> bool:
             return not all(are_close(first, block.compute(x)) for _ in range(CALLS))
 
 
-def adds_input(factory: BlockFactory) -> bool:
+def has_residual(factory: BlockFactory) -> bool:
     """Whether the block has a residual connection: its input reaches the output even with near-zero weights."""
     with observing():
         block = factory.build().eval()

@@ -23,7 +23,7 @@ from actbench.activations.custom.blocks.arguments import (
     open_fields,
     without_settings,
 )
-from actbench.activations.custom.blocks.behaviour import adds_input, biased_layers, dropout_rates, is_frozen
+from actbench.activations.custom.blocks.behaviour import biased_layers, dropout_rates, has_residual, is_frozen
 from actbench.activations.custom.blocks.blueprint import BlockFactory, observing
 from actbench.activations.custom.blocks.sizing import INNER_WIDTH, WIDTH, size_settings, size_values, sized_arguments
 from actbench.activations.custom.faults import matrix_parameters, perturbed
@@ -186,7 +186,7 @@ def why_not_comparable(factory: BlockFactory) -> str:
     """Returns why a comparison with this block would be meaningless, and how to fix it; "" if the block is fine."""
     if is_frozen(factory):
         return "cannot be trained, because all its parameters are frozen (build them with requires_grad=True)"
-    if adds_input(factory):
-        hint = option_against(factory, adds_input) or "remove the sum, and any norm around it, from its forward"
+    if has_residual(factory):
+        hint = option_against(factory, has_residual) or "remove the sum, and any norm around it, from its forward"
         return f"adds its input to its output, and so does the model: the residual path would count twice ({hint})"
     return ""
