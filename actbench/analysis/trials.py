@@ -17,11 +17,11 @@ from actbench.analysis.statistics import MAX_SEEDS, Difference, corrected, half_
 from actbench.analysis.verdicts import SIGNIFICANT, Policy
 
 ScaleVerdict = Literal[
-    "beats",  # better at both scales
+    "beats",  # better, unscaled and scale-matched
     "beats once scaled",  # better only when scale-matched
     "leads as written",  # better unscaled, and the gain is shown to disappear with scale matching
     "leads with biases",  # only its block has biases, which can gain as much as a good activation in a small model
-    "small gain",  # better at both scales, but the scale-matched gain is within the margin
+    "small gain",  # better, unscaled and scale-matched, but the scale-matched gain is within the margin
     "weakened baseline",  # it does better against the scale-matched baseline than against the unscaled one
     "gain by scale",  # scale-matched, it beats the unscaled baseline, but so does the scale-matched baseline
     "level",  # equivalent: within the margin, whether or not the difference is significant
@@ -213,7 +213,10 @@ class Evidence:
 
     @property
     def is_worth_a_larger_model(self) -> bool:
-        """Whether to go on to a larger model. False if the activation loses at both scales, or can get no verdict."""
+        """Whether to test the activation in a larger model.
+
+        False if it loses unscaled and scale-matched, or can get no verdict.
+        """
         clearly_loses = self.standing == "loses" and self.written_effect in ("worse", RUNS_FAILED)
         is_unjudged = self.standing in ("failed runs", "other size", "no verdict", "leads with biases", "disguise")
         return not clearly_loses and not is_unjudged

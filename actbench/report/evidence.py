@@ -9,6 +9,7 @@ from pydantic import TypeAdapter
 
 from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.estimates import Interval
+from actbench.analysis.verdicts import ENOUGH_PAIRS, Policy, decide, in_words
 from actbench.report.numbers import fixed, millions
 from actbench.report.spelling import spelled
 from actbench.report.tables.table import Table, number, text
@@ -88,10 +89,12 @@ def evidence_table(comparison_set: ComparisonSet) -> Table:
                 }
             )
             top = evidence.models[-1]
-            largest.append(f"{name} {_cell(top.mean, top.interval)} at {millions(top.parameters)}")
-    columns = [text("difference"), number("your runs", "yours"), number("our runs of that model", "ours")]
+            verdict = in_words(decide(top.interval, ENOUGH_PAIRS, Policy()))  # all our models have enough seeds
+            size = f"{millions(top.parameters)} parameters"
+            largest.append(f"{name} is {verdict} at {size} ({_cell(top.mean, top.interval)} nats)")
+    columns = [text("difference"), number("your runs", "yours"), number("our published runs", "ours")]
     title = "Your runs beside ours: Δ loss in nats (95% CI); below zero is better"
-    note = f"Results depend on the set-up. In our largest models: {'; '.join(largest)}. See docs/results.md."
+    note = f"Results depend on the set-up. In our largest models, {'; '.join(largest)}. See docs/results.md."
     return Table.of("evidence", title, columns, rows, [note])
 
 

@@ -99,13 +99,15 @@ def retention_note(comparison: Comparison) -> str:
     """
     course, partner = comparison.course, comparison.partner
     assert course is not None and partner is not None
-    subject = f"In {comparison.cohort.name}, {comparison.variant.label}"
-    early, late = f"{course.early_steps:,} steps", f"{course.late_steps:,} steps"
+    name, model = comparison.variant.label, comparison.cohort.name
+    early_runs, late = f"In the {course.early_steps:,}-step runs", f"{course.late_steps:,} steps"
     if course.share is None or course.interval is None:
-        differences = f"{_nats(course.early)} after {early}, and {_nats(course.late)} after {late}"
-        return f"{subject} minus {partner.label} is {differences}."
+        opening = f"{early_runs}, {name} minus {partner.label} is {_nats(course.early)}."
+        return f"{opening} After the {late} of {model}, it is {_nats(course.late)}."
     early_gain = significant(-(course.early.mean or 0), 3)
-    opening = f"{subject} has a gain of {early_gain} nats over {partner.label} after {early}. After {late},"
+    opening = (
+        f"{early_runs}, {name}'s loss is {early_gain} nats lower than {partner.label}'s. After the {late} of {model},"
+    )
     ends = [100 * end for end in course.interval]
     show = fixed(digits_for(ends, 0))
     percent, interval = f"{show(100 * course.share)}%", f"95% CI {show(ends[0])}% to {show(ends[1])}%"

@@ -111,7 +111,7 @@ def run_study(
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
     scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
     tasks = scheduler.first_tasks()
-    log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
+    log.info(f"finished runs: {finished}; jobs remaining: {scheduler.total}")
     if isinstance(launcher, LocalLauncher):
         launcher.on_warning = scheduler.warn_once
         if launcher.logs and tasks:

@@ -1,6 +1,7 @@
 """The default trial: short runs for an early result, then the long runs that give the verdict.
 
-The study lists every activation at both lengths and both scales, but only the runs that a verdict needs are trained.
+The study lists every activation at both lengths, unscaled and scale-matched, but only the runs that a verdict needs are
+trained.
 """
 
 from collections.abc import Callable, Collection, Sequence

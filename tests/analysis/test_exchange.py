@@ -79,16 +79,22 @@ def test_it_pays_is_rarely_wrong(truth):
     [
         (
             (1.22, 1.15, 1.3),
-            "22% more tokens (95% CI 15% to 30%). Here it saves time if a step is less than 15% slower, and breaks",
+            "22% more tokens (95% CI 15% to 30%) to reach mine's loss. "
+            "So mine saves time here if its steps are less than 15% slower.",
         ),
-        ((1.45, 1.31, None), "at least 31% more tokens. Here it saves time if a step is less than 31% slower."),
+        (
+            (1.45, 1.31, None),
+            "The baseline needs at least 31% more tokens to reach mine's loss. "
+            "So mine saves time here if its steps are less than 31% slower.",
+        ),
         (
             (0.88, 0.84, 0.92),
-            "12% fewer tokens (95% CI 8% to 16%). Here it saves time only if a step takes at least 8% less time.",
+            "12% fewer tokens (95% CI 8% to 16%) to reach mine's loss. "
+            "So mine saves time here only if its steps take at least 8% less time.",
         ),
         ((None, None, 2 / 3), "at least 33% fewer tokens"),
-        ((1.02, 0.996, 1.06), "between 0.4% fewer and 6% more tokens (95% CI)."),
-        ((1.2, 0.9, None), "has no equivalent in training tokens that these runs can estimate"),
+        ((1.02, 0.996, 1.06), "between 0.4% fewer and 6% more tokens (95% CI) to reach mine's loss."),
+        ((1.2, 0.9, None), "The runs cannot show how many tokens the baseline needs to reach mine's loss."),
     ],
 )
 def test_the_sentence_takes_the_cautious_end_for_its_advice(figures, words):

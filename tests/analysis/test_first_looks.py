@@ -41,12 +41,13 @@ def notes_on(root, early, late, seeds=6, early_steps=5, early_layers=1):
             -0.04,
             -0.01,
             6,
-            r"0.040 nats over gelu after 5 steps. After 10 steps, 25% of that gain remains \(95% CI 23% to 27%\)",
+            r"In the 5-step runs, raf's loss is 0.040 nats lower than gelu's. "
+            r"After the 10 steps of .+, 25% of that gain remains \(95% CI 23% to 27%\)",
         ),
         (-0.04, 0.01, 6, r"none of that gain remains \(−25%"),
         (-0.04, 0.0003, 6, r"the gain is −1% of its early size \(95% CI −\d% to \d%\)"),  # some may remain
         (-0.04, -0.08, 6, "the gain is 200%"),
-        (0.04, -0.01, 6, r"raf minus gelu is \+0.040 .* after 5 steps, and −0.010 .* after 10 steps"),
+        (0.04, -0.01, 6, r"5-step runs, raf minus gelu is \+0.040 .* After the 10 steps of .+, it is −0.010 "),
         (-0.04, -0.01, 3, "raf minus gelu is −0.040"),  # too few seeds for a significant gain
     ],
 )

@@ -104,6 +104,6 @@ def test_try_shows_both_measures_and_says_that_a_bound_was_never_reached(tiny_re
     monkeypatch.chdir(tmp_path)
     options = ["--against", "swiglu", "--recipe", tiny_recipe("gpt"), "--seeds", "2", "--jobs", "1"]
     screen = " ".join(command("try", "bounded_swiglu", "drelu", *options).stdout.split())
-    assert re.search(r"Active neurons .*?: drelu \d+% \(\d+ of \d+\), swiglu \d+% .*?\. Max activation", screen)
+    assert re.search(r"Neurons needed .*?: drelu \d+% \(\d+ of \d+\), swiglu \d+% .*?\. Max activation", screen)
     assert screen.count("never reached") == 1
     assert re.search(r"bounded_swiglu's inputs stay within \S+ In that range it equals swiglu", screen)

@@ -1,5 +1,6 @@
 """A study and `try` train the baseline on a second budget, and say what a difference matches the baseline."""
 
+import html
 import json
 
 import pytest
@@ -29,10 +30,8 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
     assert [(run.activation, run.seed, run.summary["steps"]) for run in shorter] == [("gelu", n, 4) for n in range(6)]
     cost = sum(run.summary["validation_loss"] for run in shorter) - losses["gelu"]
     assert row["tokens_ratio"] == pytest.approx(1.5 ** ((losses["gelu"] - losses["relu"]) / cost))
-    assert (
-        "relu matches the baseline" in outcome.verdicts.to_text(500)
-        and "It matches the baseline" in outcome.report.read_text()
-    )
+    assert "to reach relu's loss" in outcome.verdicts.to_text(500)
+    assert "to reach relu's loss" in html.unescape(outcome.report.read_text())
     assert "-shorter" not in json.dumps([table for table in tables if row not in table["rows"]])
 
 
@@ -63,13 +62,9 @@ def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_pat
     recipe = tiny_recipe("gpt", **LEARNS)
     summary = actbench.try_activations("raf", against="gelu", recipe=recipe, folder=tmp_path / "runs")
     (sentence,) = summary.worth
-    assert sentence.startswith("raf matches the baseline") and str(summary).splitlines()[-2:] == [
-        sentence,
-        *summary.advice,
-    ]
-    assert (
-        "raf matches the baseline" in summary.to_markdown() and "<p>raf matches the baseline" in summary._repr_html_()
-    )
+    assert sentence.startswith("The baseline needs") and "to reach raf's loss" in sentence
+    assert str(summary).splitlines()[-2:] == [sentence, *summary.advice]
+    assert "The baseline needs" in summary.to_markdown() and "<p>The baseline needs" in summary._repr_html_()
     gelu, raf = summary.facts()["results"]
     assert gelu["worth"] is None and raf["worth"]["at_least"] < raf["worth"]["tokens_ratio"] < raf["worth"]["at_most"]
     assert summary.to_frame()["worth.tokens_ratio"][1] == summary.results[1].worth.ratio

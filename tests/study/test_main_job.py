@@ -12,7 +12,7 @@ from actbench.analysis.comparisons import compare_runs
 from actbench.cli.study import _print_outcome
 from actbench.report.evidence import our_evidence
 from actbench.report.figures.evidence import YOURS, plot_evidence
-from actbench.report.numbers import with_interval
+from actbench.report.numbers import millions, with_interval
 from actbench.study import Changes, Graph, load_study, run_study
 from actbench.study.launchers.shared_code import code_key
 from actbench.study.node import Node
@@ -103,11 +103,11 @@ def test_the_ending_says_how_much_of_the_early_lead_is_left_and_doubts_only_the_
     tables = [event for event in job.events if not isinstance(event, int)]
     screen = " ".join("".join(table.to_text() for table in (*tables, job.outcome.verdicts)).split())
     measured = (
-        "raf has a gain of 0.040 nats over gelu after 10 steps. "
-        "After 40 steps, 5% of that gain remains (95% CI −32% to 25%)."
+        "In the 10-step runs, raf's loss is 0.040 nats lower than gelu's. "
+        "After the 40 steps of bert-findings, 5% of that gain remains (95% CI −32% to 25%)."
     )
-    assert screen.count(measured) == 1 and f"In bert-findings, {measured}" in screen.partition("Your runs beside")[2]
-    assert screen.count("early gain may fade") == 1 and "Claims 3 and 4: An early gain may fade" in screen
+    assert screen.count(measured) == 1 and measured in screen.partition("Your runs beside")[2]
+    assert screen.count("gain may fade") == 1 and "Claims 3 and 4 were tested at one training length only" in screen
     assert "of that gain remains" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
 
 
@@ -120,11 +120,13 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
     assert (
         "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported 0.43 M 20" in screen
     )
-    assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20 Your runs beside ours" in screen
+    assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20 - Claims 3 and 4 were tested" in screen
+    assert "may fade with longer training. Your runs beside ours" in screen
     assert "PolyReLU−SwiGLU +0.030 [+0.019, +0.041]" in screen
     assert screen.count("RAF−GELU") == 1 and "RAF−GELU −0.002 [−0.013, +0.009]" in screen
-    largest = {each.activation: each.models[-1] for each in our_evidence()}
-    assert f"PolyReLU {with_interval(largest['poly_relu'].mean, largest['poly_relu'].interval, 3, '+')} at" in screen
+    largest = next(each.models[-1] for each in our_evidence() if each.activation == "poly_relu")
+    size, difference = millions(largest.parameters), with_interval(largest.mean, largest.interval, 3, "+")
+    assert largest.interval[0] > 0 and f"PolyReLU is worse at {size} parameters ({difference} nats)" in screen
 
 
 @pytest.mark.slow

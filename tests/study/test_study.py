@@ -89,7 +89,7 @@ def test_a_failing_run_stops_no_other_and_is_retried_only_on_request(study, laun
     ((failed, reason),) = first.failed.items()
     assert first.finished == 2 and "no longer finite" in reason
     again = command("study", "run", path, "--runs", launcher.runs, "--json", check=1)
-    assert json.loads(again.stdout) == first.facts() and "tasks to do: 0" in again.stderr
+    assert json.loads(again.stdout) == first.facts() and "jobs remaining: 0" in again.stderr
     assert "--retry" not in again.stderr, "it would diverge again"
     assert carry_out(path, launcher, retry=True) == first and launcher.submitted == [f"pretrain {failed}"]
 
@@ -339,7 +339,7 @@ def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actben
         (tmp_path / "SST-2" / f"{split}.tsv").write_text(f"sentence\tlabel\n{rows}")
     path = study(experiment(activations=["gelu"], seeds=(0, 1), follow_ups=[follow_up]))
     lines = actbench("study", "run", path, check=0).stderr.splitlines()
-    while_running = lines[lines.index("finished runs: 0; tasks to do: 4") + 2 : -2]
+    while_running = lines[lines.index("finished runs: 0; jobs remaining: 4") + 2 : -2]
     warnings = [line for line in while_running if line.startswith("warning: ")]
     assert [line[:5] for line in while_running if line not in warnings] == ["[1/4]", "[2/4]", "[3/4]", "[4/4]"]
     assert sum("examples are truncated" in line for line in warnings) == 1

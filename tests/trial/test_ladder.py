@@ -53,7 +53,7 @@ def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_
     assert "needs --minutes" in first.stdout and not list(Path("runs").glob("rung-*"))
 
     second = command(*words, 100_000, "--json")
-    before, _, after = second.stderr.partition("finished runs: 4; tasks to do: 4")
+    before, _, after = second.stderr.partition("finished runs: 4; jobs remaining: 4")
     assert "MB of text, but has" in before and before.count(": too few seeds") == after.count(": too few seeds") == 1
     report = json.loads(second.stdout)
     assert {row["model"] for row in report["results"]} == {"tiny-gpt", "rung-2"} and "--rungs 2" in report["command"]

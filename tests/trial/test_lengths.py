@@ -75,7 +75,8 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert [row["verdict"] for row in report["first_look"]] == ["baseline", "worse", "better"]
     assert [row["worth"] for row in report["results"]] == [None] * 3
     relu, silu = report["advice"]
-    assert "nats after 2 steps, although it was worse in the short runs. relu beats gelu" in relu
+    assert "relu is worse than gelu in the short runs, but its loss is 0." in relu
+    assert "nats lower after 2 steps. relu beats gelu" in relu
     assert "in the short runs faded: " in silu and "When unscaled, silu has no gain" in silu
     assert Path(report["figure"]).read_text().count('<g id="ytick_') == 2 * 2
 
@@ -87,7 +88,8 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
 
     relu, gelu = (report["units"][name] for name in ("relu", "gelu"))
     assert relu["width"] == 64 and f"Max activation: relu {relu['largest_input']:.1f}, gelu" in again.stdout
-    assert f"\nActive neurons (CETT, at +1% perplexity): relu {relu['percent_needed']:.0f}% (" in again.stdout
+    needed = "Neurons needed per token to stay within 1% of the perplexity (CETT sparsity)"
+    assert f"\n{needed}: relu {relu['percent_needed']:.0f}% (" in again.stdout
     assert relu != gelu
 
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
@@ -120,7 +122,7 @@ def test_a_warning_of_every_run_is_printed_once(known_losses, monkeypatch):
 @pytest.mark.slow
 def test_a_win_names_a_divergence_at_the_first_look_and_its_steps(known_losses):
     summary = try_activations("mish", against="gelu")
-    assert summary.advice[0].startswith("mish diverged in 6 of 6 runs in the short runs. mish has a gain of 0.01")
+    assert summary.advice[0].startswith("mish diverged in 6 of 6 runs in the short runs. mish's loss is 0.01")
     assert "\nmish:\n" in summary.to_text() and "\nMeasured after 2 steps. Longer training" in summary.to_text()
 
 
@@ -136,7 +138,7 @@ def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(kn
 @pytest.mark.slow
 def test_a_function_that_wins_only_once_scaled_has_the_gain_of_its_scaled_form(known_losses):
     (advice,) = try_activations("softplus", against="gelu").advice
-    assert advice.startswith("softplus has a gain of 0.020 nats after 2 steps when scale-matched.")
+    assert advice.startswith("When scale-matched, softplus's loss is 0.020 nats lower than gelu's after 2 steps.")
 
 
 @pytest.mark.slow

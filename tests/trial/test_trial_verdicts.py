@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from actbench.activations.base import UNSCALED, Scale
+from actbench.activations.scale import LARGE_INPUTS, NO_INPUT_SCALE
 from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.statistics import corrected, paired_difference
 from actbench.analysis.trials import Failures
@@ -64,10 +65,15 @@ def result(tmp_path_factory):
         (
             (-0.004,),
             (-0.004,),
-            f"better {SMALL} at both scales",
+            f"better {SMALL}, unscaled and scale-matched",
             "by less than the margin. Use silu only if it is cheaper",
         ),
-        ((-0.03,), (-0.03,), "better at both scales", "Keep silu, and check whether the gain holds: THOROUGH"),
+        (
+            (-0.03,),
+            (-0.03,),
+            "better, unscaled and scale-matched",
+            "Keep silu, and check whether the gain holds: THOROUGH",
+        ),
         (
             (0.03,),
             (-0.03,),
@@ -85,13 +91,13 @@ def result(tmp_path_factory):
             (-0.009,),
             (-0.007,),
             f"better when unscaled, better {SMALL} when scale-matched",
-            "better than gelu at both scales",
+            "better than gelu, unscaled and scale-matched",
         ),
-        ((0.03,), (0.03,), "worse at both scales", "so its shape is the cause"),
+        ((0.03,), (0.03,), "worse, unscaled and scale-matched", "so its shape is the cause"),
         (
             (0.066,),
             (0.012,),
-            "worse at both scales",
+            "worse, unscaled and scale-matched",
             "of its scale: use 0.579 f(1.72x). Its shape still accounts for 0.012",
         ),
         ((0.0,), (0.03,), "equivalent when unscaled, worse when scale-matched", "Change the function"),
@@ -195,6 +201,18 @@ def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side
         assert "could not be fully matched" in sentence
 
 
+@pytest.mark.parametrize(
+    ("caveats", "words"),
+    [
+        ({"caveat": NO_INPUT_SCALE}, "Only silu's output scale could be matched"),
+        ({"caveat": LARGE_INPUTS}, "could not be fully matched"),
+        ({"baseline_caveat": NO_INPUT_SCALE}, "could not be fully matched"),
+    ],
+)
+def test_the_advice_says_when_only_the_output_scale_was_matched(result, caveats, words):
+    assert words in next_step(replace(result(difference(-0.03), difference(-0.03)), **caveats), "gelu", COMMANDS)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("mean", "ending"), [(-0.007, "--seeds 43"), (-0.05, "--thorough --seeds 6")])
 def test_the_next_command_begins_after_the_last_seed(result, mean, ending):
@@ -242,7 +260,7 @@ def test_a_win_in_the_decoder_of_try_leads_to_the_ladder_and_names_the_optimiser
 @pytest.mark.parametrize(
     ("means", "trend", "ending"),
     [
-        ([-0.03], None, "better at both scales."),
+        ([-0.03], None, "better, unscaled and scale-matched."),
         ([-0.03, -0.03], "holds", "compare the logs with actbench verdict."),
         ([-0.03, 0.0], "fades", "equivalent at 4 times the tokens."),
         ([-0.03, 0.03], "reverses", "so it is not trained in larger models."),
@@ -317,9 +335,10 @@ def test_a_block_that_alone_has_biases_is_not_said_to_beat_the_baseline(result):
         (
             -0.05,
             (-0.02,),
-            "gain of 0.020 nats after 200 steps; the rest of its early gain of 0.050 nats faded",
+            "0.050 nats lower than gelu's in the short runs, and still 0.020 lower in the long runs. The rest of the",
         ),
-        (-0.02, (-0.02,), "silu has a gain of 0.020 nats after 200 steps. silu beats gelu"),
+        (-0.02, (-0.02,), "in the short runs, and still 0.020 lower in the long runs. silu beats gelu"),
+        (-0.02, (-0.05,), "in the short runs, and 0.050 lower in the long runs, so the gain grew."),
         (-0.05, (0.02,), "0.050 nats in the short runs faded: the difference in the long runs is +0.020"),
         (-0.05, (-0.007, 0.01), "faded at least in part"),
         (0.05, (0.007, 0.01), "silu has no gain over gelu beyond the margin, and may be up to 0.018 nats worse"),
@@ -349,7 +368,7 @@ def test_advice_names_its_steps_and_their_limit(result, thorough):
 def test_a_gain_lasts_only_if_it_was_there_at_two_lengths(result, tmp_path):
     (short,) = compare_runs([fake_runs.pretrain(tmp_path, "silu", steps=20)], "silu").pretraining
     ahead, behind = (result(difference(mean), difference(mean)) for mean in (-0.02, 0.02))
-    for first, words in ((ahead, "nats that persists from 20 to 200 steps"), (behind, "nats after 200 steps")):
+    for first, words in ((ahead, "after 20 steps, and still"), (behind, "nats lower after 200 steps")):
         assert words in after_long_runs(replace(first, variant=short.variant), ahead, "gelu", COMMANDS)
 
 

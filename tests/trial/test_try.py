@@ -223,7 +223,7 @@ def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_setting
     assert {row["lr"] for row in report["results"]} == {4e-4}, "the grid ended at 2e-4, and was extended"
     assert report["trends"] == {"gelu (approximate=tanh)": None} and "--thorough" in report["command"]
     again = command(*words)
-    assert "tasks to do: 0" in again.stderr and "this takes about 0 s" in again.stderr
+    assert "jobs remaining: 0" in again.stderr and "this takes about 0 s" in again.stderr
     assert again.stdout.count("Δ unscaled  ") == 1 and "with Muon" in again.stdout
     figure = Path(re.search("^Figure: (.*)", again.stdout, re.MULTILINE)[1])
     assert figure.read_text().count('<g id="ytick_') == 4

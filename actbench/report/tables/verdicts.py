@@ -8,7 +8,6 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.exchange import Worth
 from actbench.analysis.suites import Suite
-from actbench.analysis.verdicts import LIMIT
 from actbench.messages import ON_CONSTANT
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import no_verdict_notes, same_loss_notes
@@ -30,8 +29,8 @@ from actbench.report.tables.worth import worth_sentence
 
 TITLE = "Paired differences: below zero is better for a loss (nats), above zero for a score (points)"
 CORRECTED = (
-    "p-values are Holm-corrected within each model, and confidence intervals are widened to match. Pre-registered "
-    "claims are not corrected."
+    "p-values and confidence intervals are corrected for multiple comparisons within each model (Holm). "
+    "Pre-registered claims are not corrected."
 )
 MEANS_CORRECTED_SEPARATELY = "The means over tasks are corrected as a separate family of comparisons."
 
@@ -80,7 +79,7 @@ def verdicts_table(
 ) -> Table:
     """Returns the table of paired differences, followed by the tables of tasks and of claims.
 
-    `not_begun` is the number of runs that have not started. The warning that an early gain may fade (LIMIT) appears at
+    `not_begun` is the number of runs that have not started. The warning that an early gain may fade appears at
     most once, and only if `is_last`. `last_notes` are added to the last of these tables, so that they stay on the
     screen. Only the `evidence` table, with our published results, comes after that.
     """
@@ -101,7 +100,7 @@ def verdicts_table(
             model = f"{comparison.cohort.name} with {comparison.variant.label}"
             notes.append(f"{model} recalls {accuracy.mean:.1f}% of the held-out values.")
     for comparison, of_activation in worth.items():
-        notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
+        notes.append(worth_sentence(comparison.variant.label, of_activation, comparison.cohort.name))
     differences = replace(differences, notes=tuple(notes))
     if evidence and evidence.rows:  # move the retention notes to this table, to keep them on the last screen
         evidence = replace(
@@ -113,7 +112,8 @@ def verdicts_table(
     if tables:
         tables[-1] = replace(tables[-1], notes=(*last_notes, *tables[-1].notes))
     if evidence and evidence.rows:
-        tables.append(evidence)
+        # The evidence table ends the screen, so the notes on the claims can follow their rows.
+        tables = [*(replace(table, notes_first=False) for table in tables), evidence]
     return _chained(*tables) if tables else differences
 
 
@@ -130,8 +130,7 @@ def claims_table(claims: Sequence[ClaimText], *, is_last: bool = True) -> Table:
         row = {key: cell or None for key, cell in cells._asdict().items()}
         rows.append(row)
         reasons = claim.reasons if claim.verdict == "cannot be judged" else ()
-        limit = [LIMIT] if is_last and claim.has_one_length else []
-        for note in (*claim.retention_notes, *limit, *reasons, *claim.cautions):
+        for note in (*claim.retention_notes, *reasons, *claim.cautions):
             numbers.setdefault(note, []).append(str(position))
     columns = [
         text("claim"),
@@ -141,12 +140,20 @@ def claims_table(claims: Sequence[ClaimText], *, is_last: bool = True) -> Table:
         number("steps"),
     ]
     if any(claim.row.paper for claim in claims):
-        columns.insert(1, number("the paper", "paper"))
+        columns.insert(1, number("paper reports", "paper"))
     notes = []
     for note, of_note in numbers.items():
-        which = f"Claim{'s' if len(of_note) > 1 else ''} {join(of_note)}"
-        notes.append(note if len(of_note) == len(claims) else f"{which}: {note}")
+        notes.append(note if len(of_note) == len(claims) else f"{_claims_named(of_note)}: {note}")
+    one_length = [str(position) for position, claim in enumerate(claims, start=1) if claim.has_one_length]
+    if is_last and one_length:
+        which = _claims_named(one_length) if len(claims) > 1 else "The claim"
+        verb = "were" if len(one_length) > 1 else "was"
+        notes.append(f"{which} {verb} tested at one training length only, so a gain may fade with longer training.")
     return replace(Table.of("claims", "Claims", columns, rows, notes), notes_first=True)
+
+
+def _claims_named(numbers: Sequence[str]) -> str:
+    return f"Claim{'s' if len(numbers) > 1 else ''} {join(numbers)}"
 
 
 def _result(comparison: Comparison) -> str:

@@ -30,30 +30,31 @@ def worth_facts(worth: Worth) -> WorthFacts:
     return WorthFacts(tokens_ratio=worth.ratio, at_least=worth.at_least, at_most=worth.at_most, shorter_runs=worth.runs)
 
 
-def worth_sentence(name: str, worth: Worth) -> str:
+def worth_sentence(name: str, worth: Worth, model: str = "") -> str:
     """Describes the equivalent of a gain or loss in training tokens, and the step time at which it saves time.
 
-    For example: "mine matches the baseline trained on at least 15% more tokens. Here it saves time if a step is less
-    than 15% slower."
+    For example: "The baseline needs at least 15% more tokens to reach mine's loss. So mine saves time here if its steps
+    are less than 15% slower." If `model` is given, the sentence starts by naming it.
     """
     ratio, at_least, at_most = worth.ratio, worth.at_least, worth.at_most
-    matches = f"{name} matches the baseline trained on"
+    opening = f"In {model}, the" if model else "The"
+    needs, to_reach = f"{opening} baseline needs", f"to reach {name}'s loss"
     if worth.verdict == "more" and at_least is not None:
         bound = _percent(at_least)
-        saves_time = f"Here it saves time if a step is less than {bound} slower"
-        if ratio is None or at_most is None:
-            return f"{matches} at least {bound} more tokens. {saves_time}."
-        amount = f"{_percent(ratio)} more tokens (95% CI {bound} to {_percent(at_most)})"
-        return f"{matches} {amount}. {saves_time}, and breaks even near {_percent(ratio)}."
+        amount = f"at least {bound} more tokens"
+        if ratio is not None and at_most is not None:
+            amount = f"{_percent(ratio)} more tokens (95% CI {bound} to {_percent(at_most)})"
+        return f"{needs} {amount} {to_reach}. So {name} saves time here if its steps are less than {bound} slower."
     if worth.verdict == "fewer" and at_most is not None:
         bound = _percent(at_most)
-        saves_time = f"Here it saves time only if a step takes at least {bound} less time"
-        if ratio is None or at_least is None:
-            return f"{matches} at least {bound} fewer tokens. {saves_time}."
-        return f"{matches} {_percent(ratio)} fewer tokens (95% CI {bound} to {_percent(at_least)}). {saves_time}."
+        amount = f"at least {bound} fewer tokens"
+        if ratio is not None and at_least is not None:
+            amount = f"{_percent(ratio)} fewer tokens (95% CI {bound} to {_percent(at_least)})"
+        saves_time = f"So {name} saves time here only if its steps take at least {bound} less time"
+        return f"{needs} {amount} {to_reach}. {saves_time}."
     if at_least is not None and at_most is not None:
-        return f"{matches} between {_percent(at_least)} fewer and {_percent(at_most)} more tokens (95% CI)."
-    return f"{name} has no equivalent in training tokens that these runs can estimate."
+        return f"{needs} between {_percent(at_least)} fewer and {_percent(at_most)} more tokens (95% CI) {to_reach}."
+    return f"{opening} runs cannot show how many tokens the baseline needs {to_reach}."
 
 
 def _percent(ratio: float) -> str:
@@ -78,7 +79,7 @@ def worth_table(by_comparison: Mapping[Comparison, Worth], baseline: str) -> Tab
     """A row for each activation, with its sentence."""
     rows = []
     for comparison, worth in by_comparison.items():
-        row = {**row_of(comparison), **worth_facts(worth), "_sentence": worth_sentence("It", worth)}
+        row = {**row_of(comparison), **worth_facts(worth), "_sentence": worth_sentence(comparison.variant.label, worth)}
         rows.append(row)
     columns = [MODEL, ACTIVATION, text("equivalent", "_sentence")]
     return Table.of(

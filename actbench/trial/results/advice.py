@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from actbench.activations.scale import DISTANT_BEND, LEAVES_CONSTANT, NO_INPUT_SCALE
 from actbench.analysis.cohorts import grouped, size_with_gelu
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.analysis.trials import WINS, Trend, course, outlook, wins_everywhere
@@ -15,6 +16,7 @@ from actbench.trial.results.result import Result
 from actbench.trial.results.table import DIGITS
 
 MANY_SEEDS = 60  # ten times the default
+ONLY_OUTPUT_MATCHED = (NO_INPUT_SCALE, DISTANT_BEND, LEAVES_CONSTANT)  # the caveats for which c is matched, but not k
 
 
 class Commands(NamedTuple):
@@ -64,8 +66,9 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
             return _gain_with_biases(result, baseline)
         case "small gain":
             return (
-                f"{name} is better than {baseline} at both scales, but the scale-matched gain is less than the margin. "
-                f"If such a small gain matters to you, check whether it holds, with a smaller --margin: {thorough}"
+                f"{name} is better than {baseline}, unscaled and scale-matched, but the scale-matched gain is less "
+                "than the margin. If such a small gain matters to you, check whether it holds, with a smaller "
+                f"--margin: {thorough}"
             )
         case "weakened baseline":
             how = "better than" if result.matched_effect == "better" else "within the margin of"
@@ -185,6 +188,11 @@ def _partly_matched(results: Sequence[Result]) -> str:
         return ""  # its losses are identical to the baseline's
     if _is_block(results[0]):
         return " Whole blocks are not scale-matched, so this result may be due to scale."
+    if all(result.caveat in ONLY_OUTPUT_MATCHED and not result.baseline_caveat for result in results):
+        return (
+            f" Only {results[0].label}'s output scale could be matched to GELU's, so scaling its input, as in f(4x), "
+            "might change the result."
+        )
     return " The scale could not be fully matched to GELU's, so rescaling, as in f(4x), might change the result."
 
 

@@ -1,4 +1,4 @@
-"""Turns a trial's runs into rows of results: each activation against the baseline, at both scales."""
+"""Turns a trial's runs into rows of results: each activation against the baseline, unscaled and scale-matched."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

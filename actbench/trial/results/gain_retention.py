@@ -31,31 +31,35 @@ def after_long_runs(short: Result, long: Result, baseline: str, commands: Comman
     step = next_step(long, baseline, commands)
     if long.standing == "undecided" and long.rules_out_gain and not long.failures:
         step = without_gain(long, baseline)
-    retention = _gain(short, long) if long.standing in WINS else _change_with_length(short, long)
+    retention = _gain(short, long, baseline) if long.standing in WINS else _change_with_length(short, long)
     return f"{failed_runs([short])}{retention}{step}"
 
 
-def _gain(short: Result, long: Result) -> str:
-    gain = long.to_written_baseline if long.is_used_scaled else long.as_written
-    gains_at_both_lengths = short.written_verdict == "better" and not long.is_used_scaled and short.steps < long.steps
-    when = f"that persists from {short.steps:,} to" if gains_at_both_lengths else "after"
-    amount = f"{_nats(gain)} nats {when} {long.steps:,} steps"
-    return f"{long.label} has a gain of {amount}{_relative_to_short_runs(short, long)}. "
+def _gain(short: Result, long: Result, baseline: str) -> str:
+    """Describes a winning activation's gain, first in the short runs and then in the long runs."""
+    name, late = long.label, f"after {long.steps:,} steps"
+    if long.is_used_scaled:
+        gain = _nats(long.to_written_baseline)
+        return f"When scale-matched, {name}'s loss is {gain} nats lower than {baseline}'s {late}. "
+    gain = _nats(long.as_written)
+    if short.written_verdict == "worse":
+        return f"{name} is worse than {baseline} in the short runs, but its loss is {gain} nats lower {late}. "
+    has_faded = lies_below(short.as_written, long.as_written)
+    if short.written_verdict != "better" and not has_faded:
+        return f"{name}'s loss is {gain} nats lower than {baseline}'s {late}. "
+    early, late = "in the short runs", "in the long runs"
+    if short.steps < long.steps:
+        early, late = f"after {short.steps:,} steps", f"after {long.steps:,}"
+    opening = f"{name}'s loss is {_nats(short.as_written)} nats lower than {baseline}'s {early}"
+    if lies_below(long.as_written, short.as_written):
+        return f"{opening}, and {gain} lower {late}, so the gain grew. "
+    faded = "The rest of the early gain faded. " if has_faded else ""
+    return f"{opening}, and still {gain} lower {late}. {faded}"
 
 
 def _without_length(result: Result, baseline: str, commands: Commands) -> str:
     """Returns the advice without naming the run length, because the short and the long runs use the same model."""
     return next_step(replace(result, setting=""), baseline, commands)
-
-
-def _relative_to_short_runs(short: Result, long: Result) -> str:
-    if long.is_used_scaled:
-        return " when scale-matched"
-    if short.written_verdict == "worse":
-        return ", although it was worse in the short runs"
-    if lies_below(short.as_written, long.as_written):
-        return f"; the rest of its early gain of {_nats(short.as_written)} nats faded"
-    return ""
 
 
 def _change_with_length(short: Result, long: Result) -> str:

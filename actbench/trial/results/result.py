@@ -149,7 +149,8 @@ class Result(Evidence):
         if not self.is_scale_tested:
             return f"{written} when unscaled"
         if written == matched:
-            return f"{written} at both scales" if self.written_verdict in ("better", "level", "worse") else written
+            is_conclusive = self.written_verdict in ("better", "level", "worse")
+            return f"{written}, unscaled and scale-matched" if is_conclusive else written
         if self.standing == "beats once scaled":
             return f"better than {baseline} when scale-matched{advice}"
         if self.standing == "level" and self.matched_verdict == "level":

@@ -34,9 +34,8 @@ def worth_sentences(trial: Trial, results: Sequence[Result]) -> list[str]:
     for text, rows in grouped(results, lambda result: result.text).items():
         widest = rows[-1]
         if text in trial.candidates and widest.worth is not None and not _model_without_result(trial, text, rows):
-            name = f"{widest.label}, when scale-matched," if widest.is_used_scaled else widest.label
-            where = f"In {widest.model}, " if len(rows) > 1 else ""
-            sentences.append(where + worth_sentence(name, widest.worth))
+            name = f"scale-matched {widest.label}" if widest.is_used_scaled else widest.label
+            sentences.append(worth_sentence(name, widest.worth, widest.model if len(rows) > 1 else ""))
     return sentences
 
 

@@ -77,7 +77,7 @@ def row_in_words(result: Result, baseline: str) -> str:
 
 def _title(first: Result) -> str:
     run = first.variant.first
-    size = f"{count(run.info['model']['parameters'])} parameters, {count(run.summary['tokens'])} tokens"
+    size = f"{count(run.info['model']['parameters'])} parameters, {count(run.summary['tokens'])} training tokens"
     training = f"{OPTIMIZERS[first.recipe.optimizer.kind]}, {plural(first.loss.seeds, 'seed')}"
     return f"{first.model}: {size}, {training}; {first.label}'s validation loss is {first.loss.mean:.3f}"
 
@@ -107,8 +107,8 @@ def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
     unigram = results[0].variant.first.summary.get("unigram_loss")
     notes = [
         f"Δ is the validation loss minus {baseline}'s, paired by seed, in nats per token. Negative is better. Brackets "
-        "give the 95% confidence interval (CI), widened to agree with Holm's correction over all rows."
-        + (f" A unigram model has a loss of {unigram:.2f}." if unigram else ""),
+        "give the 95% confidence interval (CI), adjusted for multiple comparisons (Holm)."
+        + (f" For comparison, a unigram model has a loss of {unigram:.2f}." if unigram else ""),
         "Unscaled: the function f as you gave it. Scale-matched: c f(kx), with k and c chosen to match GELU's "
         f"nonlinearity and output RMS at initialisation{_constants(results)}.",
         f"Equivalent: the CI includes 0 and lies within the margin of ±{margin:g}. "

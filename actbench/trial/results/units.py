@@ -19,6 +19,7 @@ from actbench.store.findings import UnitsFindings
 from actbench.trial.results.result import Result
 
 FOLDER = "units"  # holds the analyses inside the trial's folder, so that they are not listed among the user's runs
+NEEDED = "Neurons needed per token to stay within 1% of the perplexity (CETT sparsity)"
 
 
 class Units(NamedTuple):
@@ -92,7 +93,7 @@ def units_lines(measured: dict[str, Units], baseline: str) -> list[str]:
         if label != baseline:
             active = f"{label} {units}, {baseline} {measured[baseline]}"
             largest = f"{label} {units.largest_input:.1f}, {baseline} {measured[baseline].largest_input:.1f}"
-            lines.append(f"Active neurons (CETT, at +1% perplexity): {active}. Max activation: {largest}.")
+            lines.append(f"{NEEDED}: {active}. Max activation: {largest}.")
             if units.equals_baseline:
                 inputs = f"In the trained models, {label}'s inputs stay within ±{max(units.largest_arguments):.1f}"
                 lines.append(f"{inputs}. In that range it equals {baseline}, so a bound beyond it is never reached.")
