@@ -115,7 +115,7 @@ def run_study(
     if isinstance(launcher, LocalLauncher):
         launcher.on_warning = scheduler.warn_once
         if launcher.logs and tasks:
-            log.info(f"each task writes its steps to a file in {launcher.logs}")
+            log.info(f"each job logs its progress to a file in {launcher.logs}")
 
     def ended(task: Task, result: TaskResult) -> list[Task]:
         following = scheduler.ended(task, result)

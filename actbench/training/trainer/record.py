@@ -17,7 +17,7 @@ from actbench.store.index import changes
 from actbench.store.rows import Row
 
 KEY = "actbench"  # of the record in a checkpoint
-NO_TOKENIZER = "this checkpoint was written by actbench 0.5.0 and does not hold its tokenizer, which is rebuilt from the recipe's corpus"
+NO_TOKENIZER = "actbench 0.5.0 saved no tokenizer in this checkpoint, so it is rebuilt from the recipe's corpus"
 
 # Prefixes of the recipe keys that do not affect training with a Trainer.
 IGNORED_KEYS = ("name", "hardware.", "logging.", "checkpoint.", "finetuning.", "start.run", "validation.every_steps")
