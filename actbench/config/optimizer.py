@@ -94,7 +94,7 @@ class OptimizerSection(Section):
     activation: ActivationOptimizer = ActivationOptimizer()
     """optimiser settings for [the activations' coefficients](#coefficients)"""
     activation_overrides: Several[ActivationOptimizerOverride] = ()
-    """overrides of `activation` for individual layers or for the pooler"""
+    """overrides of `activation` for individual layers"""
 
     @model_validator(mode="after")
     def _muon_lr_needs_muon(self) -> OptimizerSection:

@@ -110,8 +110,10 @@ class Bert(nn.Module):
         original ids at those positions. Without `masked` and `targets`, returns the logits (B, T, V). `segments` (B, T)
         is 1 in the second text of a pair; None means 0 everywhere.
         """
-        if masked is None or targets is None:
+        if masked is None and targets is None:
             return self.logits(tokens, segments)
+        if masked is None or targets is None:
+            raise TypeError("give both `masked` and `targets`, or neither; this model takes no attention mask here")
         return self.head(self.encode(tokens, segments, query_positions=masked).flatten(0, 1), targets.flatten())
 
 

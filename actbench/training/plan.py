@@ -141,8 +141,6 @@ def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
     check_activations(recipe)  # fail before the slow tokenisation
     check_zero_start(recipe)
     refusal = _refusal_of_new_run(recipe, runs)
-    if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
-        log.warning("optimizer.activation_overrides of the pooler have no effect: only fine-tuning trains it")
 
     recipe, tokens, texts = prepare_with_parent(recipe, runs)
     set_facts = {name: text.facts for name, text in texts.items()}
@@ -226,6 +224,10 @@ def _refusal_of_new_run(recipe: Recipe, runs: Path) -> BadInput | None:
     try:
         if recipe.start is None:
             check_not_block(recipe.model)
+        if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
+            message = "cannot apply to the pooler, which only fine-tuning trains"
+            hint = "remove the entry; fine-tuning has the settings activation_lr and tune"
+            raise BadInput(Problem(message, key="optimizer.activation_overrides", hint=hint))
     except BadInput as refusal:
         if not compat.runs_with_prefix(runs, name_prefix(recipe)):
             raise

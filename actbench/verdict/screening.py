@@ -8,6 +8,7 @@ from statistics import median_low, mode
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.verdicts import Direction
+from actbench.errors import BadInput, Problem
 from actbench.verdict.runs import SAME_LENGTH, TIME_BUDGET, LoggedRun, show_label
 
 OUTLIER = 0.2  # relative to a variant's median; seeds change a language model's loss by far less
@@ -34,6 +35,8 @@ def screen(runs: Sequence[LoggedRun], better: Direction | None, *, is_table: boo
                 _screen_plans(of_variant)
                 _screen_ends(counted(of_variant), ends)
             else:
+                if not is_table:
+                    _check_none_is_resumed(of_variant)
                 _screen_unlabelled(of_variant)
     for run in originals if better == "lower" else ():
         if run.fault and run.value - run.lowest > OUTLIER * abs(run.lowest):  # it was stopped before it reached NaN
@@ -113,6 +116,15 @@ def _caution_about_end(run: LoggedRun) -> None:
         run.cautions.append(f"was last measured at step {run.step:,} of {run.planned_steps:,}, and may be cut off")
     elif margin < (run.trained_steps or 0):
         run.cautions.append(f"was last measured at step {run.step:,}, but trained on to step {run.trained_steps:,}")
+
+
+def _check_none_is_resumed(runs: Sequence[LoggedRun]) -> None:
+    """Raises BadInput if a seed has several logs without steps: they may be the parts of one run, in any order."""
+    for seed, logs in grouped(runs, lambda run: run.seed).items():
+        if seed is not None and len(logs) > 1 and any(log.n_validations > 1 for log in logs):
+            message = f"has the same seed as {logs[0].source}, and no steps that show which of the two is later"
+            hint = "if the run was resumed, concatenate its logs in order; otherwise move one of them away"
+            raise BadInput(Problem(message, logs[1].source, hint=hint))
 
 
 def _screen_unlabelled(runs: Sequence[LoggedRun]) -> None:

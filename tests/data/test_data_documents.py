@@ -147,6 +147,18 @@ def test_patterns_name_each_file_once_and_a_folder_the_texts_in_it():
     assert "1 of 3 files are skipped because of their names, first texts [2024]/README.md" in said("texts [2024]")
 
 
+def test_a_small_text_beside_a_large_file_of_unknown_format_is_not_the_corpus():
+    write_names("folder/about.txt")
+    Path("folder/corpus.en").write_text("the river\n" * 100)
+    assert "such as corpus.en" in refusal(read, "folder")
+
+
+def test_a_validation_file_among_many_shards_is_not_trained_on():
+    shards = [Path(f"part-{number}.jsonl") for number in range(9)]
+    assert refusal(check_none_is_missed, [*shards, Path("validation.jsonl")]).startswith("validation.jsonl: ")
+    check_none_is_missed([*shards, Path("validation.md")])
+
+
 def test_numbers_are_text_and_empty_shards_pictures_and_metadata_are_skipped():
     write_names("notes/a.md", "notes/b.png", "notes/Thumbs.db", "notes/metadata.json", "books/a.txt", "books/meta.json")
     assert read("books") == ["books/a.txt"] and "first books/meta.json" in said("books")

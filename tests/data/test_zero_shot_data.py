@@ -8,7 +8,6 @@ import pytest
 
 from actbench.data.tasks.requests import Request, load_blimp, load_requests
 from actbench.evaluation.zero_shot.accuracy import find_tasks
-from actbench.messages import sent_to
 from support import request_files
 from support import request_files as files
 from support.faults import refusal
@@ -165,12 +164,10 @@ def test_an_unknown_metric_is_not_taken_for_acc(tmp_path):
     write_task(tmp_path / "mine", primary_metric="acc_per_token")
     message = refusal(load_requests, "mine", tmp_path, None)
     assert "config.json: task_config.primary_metric: unknown metric 'acc_per_token'" in message
-    with sent_to((messages := []).append):
-        for name in ("lambada", "words"):
-            write_task(tmp_path / name, REQUESTS[::2], primary_metric="logits_per_byte")
-            load_requests(name, tmp_path, None)
-    (warning,) = messages
-    assert "words is scored by acc, not logits_per_byte" in warning
+    for name in ("lambada", "words"):
+        write_task(tmp_path / name, REQUESTS[::2], primary_metric="logits_per_byte")
+    assert load_requests("lambada", tmp_path, None).headline == "acc", "a known task has its published metric"
+    assert "'logits_per_byte' cannot be computed" in refusal(load_requests, "words", tmp_path, None)
 
 
 def test_published_files():

@@ -57,6 +57,11 @@ def test_a_padded_batch_gives_the_outputs_of_its_single_texts(kind, name):
     torch.testing.assert_close(evaluated[REAL] if kind == "spans" else evaluated, together, **CLOSE)
 
 
+def test_an_attention_mask_is_not_taken_for_the_masked_positions():
+    with pytest.raises(TypeError, match="no attention mask"):
+        Bert(bert_section(), VOCABULARY, LENGTH)(ids(), torch.ones_like(ids()))
+
+
 def test_dropout_does_not_depend_on_how_far_a_batch_is_padded():
     model, tokens = finetuned("classes", 0.3), ids()
     longer = (F.pad(x, (0, 7)) for x in (tokens, tokens % 2, REAL))

@@ -159,11 +159,11 @@ def test_a_schedule_decays_from_its_peak_to_its_final_fraction(kind, after_a_thi
         assert optimizer.param_groups[0]["lr"] == pytest.approx(0.01 * share)
 
 
-def test_settings_for_the_poolers_coefficients_are_warned_of(tiny_recipe):
+def test_settings_for_the_poolers_coefficients_are_refused(tiny_recipe):
     overrides = [{"slot": "pooler", "frozen": True}]
     model = {"activation_overrides": [{"slot": "pooler", "name": "raf"}]}
-    plan_run(tiny_recipe(model=model, optimizer={"activation_overrides": overrides}), say=(said := []).append)
-    assert "of the pooler have no effect" in said[0]
+    recipe = tiny_recipe(model=model, optimizer={"activation_overrides": overrides})
+    assert "cannot apply to the pooler" in refusal(plan_run, recipe)
 
 
 def test_eps_can_be_added_before_the_bias_correction():

@@ -134,6 +134,12 @@ def test_first_halves_do_not_outvote_the_runs_that_were_resumed():
     assert verdict()[1]["values"] == LOSSES["mine"]
 
 
+def test_the_parts_of_a_resumed_run_are_refused_if_no_steps_show_their_order():
+    write("seedSEED/job1.log", "val_loss 9.5\nval_loss 5.SEED\nval_loss 1LOSS")
+    write("seedSEED/job2.log", "val_loss 4.SEED\nval_loss LOSS")
+    assert "concatenate its logs" in command("verdict", *FOLDERS, check=2).stderr
+
+
 def test_a_run_that_goes_back_to_a_checkpoint_counts_with_its_last_validation():
     """Resumed with fewer steps, it ends before the step at which it was killed."""
     write(

@@ -4,7 +4,6 @@ The activation is replaced by a probe that returns known values t, and -2 t in a
 receive those values or, in a gated block, their product with a tensor that is the same in both passes.
 """
 
-import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -23,18 +22,29 @@ TOKENS = 3
 
 
 def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> None:
-    """Raises BadInput if a block class modifies its activation's output. Skips blocks that cannot be run."""
+    """Raises BadInput if a block class modifies its activation's output, or cannot be run to find out."""
     first_of_kind = {type(slot.parent): slot for slot in reversed(slots) if slot.width}
     for kind, slot in first_of_kind.items():
-        is_changed = False
-        with contextlib.suppress(Exception), torch.compiler.set_stance("force_eager"):  # a block may raise anything
-            is_changed = _is_changed(slot, _caller(model, slot, sample))
+        try:
+            with torch.compiler.set_stance("force_eager"):
+                is_changed = _is_changed(slot, _caller(model, slot, sample))
+        except Exception as error:  # a block may raise anything
+            if sample is not None or _has_no_data(slot):
+                continue
+            message = f"{kind.__name__} cannot be called on its own, to check what it does with the activation's output"
+            hint = "give sample=, an input of the model; or name the activations with where="
+            raise BadInput(Problem(message, hint=hint)) from error
         if is_changed:
             message = (
                 f"{kind.__name__} changes the output of {slot.name} before the down projection (e.g. with a square, "
                 "a factor or a norm), so it would not compute the function that try trained"
             )
             raise BadInput(Problem(message, hint="remove that step, or keep it by naming the activations with where="))
+
+
+def _has_no_data(slot: Slot) -> bool:
+    """Whether the block is on the meta device, where no sample could be run either."""
+    return any(parameter.is_meta for parameter in slot.parent.parameters())
 
 
 def check_products(model: nn.Module, slots: Sequence[Slot]) -> None:

@@ -26,6 +26,7 @@ from actbench.errors import BadInput, Problem
 
 WEIGHTS_FILE = "transformers_weights"  # the key of config.json that every architecture validates before it loads
 NOTE_FILE = "swapped_activations.txt"  # marks the folder even if config.json is overwritten
+DROPPED = "swap_dropped_coefficients"  # attribute of a model whose checkpoint had coefficients that it lacks
 ADAPTER_MARK = " (this adapter has swapped activations: load it into actbench.restore(base_model, FOLDER))"
 
 Method = Callable[..., Any]
@@ -51,6 +52,9 @@ def patch_peft(peft: Any) -> None:
 def _save_model(save: Method, model: Any, args: Arguments, kwargs: Keywords) -> Any:
     check_restored(model)
     if not _has_swapped_activations(model):
+        if vars(model).get(DROPPED):
+            message = "the model was loaded without its trained activations, so saving it would lose them"
+            raise BadInput(Problem(message, hint="call actbench.restore(model, FOLDER) first"))
         return save(*args, **kwargs)
     given = inspect.signature(save).bind(*args, **kwargs).arguments
     if given.get("push_to_hub"):
@@ -86,6 +90,8 @@ def _load_model(load: Method, _: type, args: Arguments, kwargs: Keywords) -> Any
         model, report = load(*args, **_without_mark(with_report))
     elif any(key.endswith(RECORD) for key in report["unexpected_keys"]):  # the config may have been replaced
         is_marked = Path(model.name_or_path, NOTE_FILE).is_file()
+        # Folders of 0.7.0 and earlier have no mark, and must stay usable.
+        vars(model)[DROPPED] = any("swap_coordinates" in key for key in report["unexpected_keys"])
     if is_marked and not _has_swapped_activations(model):  # the model's constructor may have swapped
         block_until_restored(model, of_adapter=False)
     _check_coefficients(model, report["missing_keys"])

@@ -19,6 +19,7 @@ HASHED_BLOCK = 1 << 20  # characters
 
 # Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
 _DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
+FAR_LARGER = 10  # by this factor, files of unknown formats are the corpus, and the known ones only describe it
 _NO_TEXT = re.compile(r".*\.(png|jpe?g|gif|webp)|.*thumbs\.db|meta(data)?\.json", re.IGNORECASE)
 _TEXT_ENDINGS = tuple(extension + suffix for extension, suffix in product(EXTENSIONS, ("", *COMPRESSED)))
 
@@ -114,7 +115,9 @@ def _files_in(folder: Path) -> list[Path]:
     if skipped := set(files) - set(chosen):
         count = f"{len(skipped):,} of {len(files):,} files"
         texts = skipped.intersection(candidates)
-        if len(texts) > len(chosen) and _n_bytes(texts) > _n_bytes(chosen):
+        are_most = len(texts) > len(chosen) and _n_bytes(texts) > _n_bytes(chosen)
+        are_far_larger = _n_bytes(path for path in texts if not is_token_file(path)) > FAR_LARGER * _n_bytes(chosen)
+        if are_most or are_far_larger:
             message = f"{count} have no known extension, such as {min(texts).name}"
             raise BadInput(Problem(message, str(folder), "corpus.files", "name the files to read with a glob"))
         log.info(f"{folder}: {count} are skipped because of their names, first {min(skipped)}")

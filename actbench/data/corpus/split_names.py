@@ -95,10 +95,12 @@ def check_none_is_missed(paths: Sequence[Path]) -> None:
 def _is_for_validation(entry: Path, entries: set[Path]) -> bool:
     """Whether a name indicates validation data even without a matching training file.
 
-    Among many entries, only a name like valid.txt does. Among at most FEW entries, so do books_val and test.txt.
+    Among many entries, only valid.txt or val.jsonl does. Among at most FEW entries, so do books_val and test.txt.
     """
     if len(entries) > FEW:
-        return entry.name.partition(".")[0] == "valid"
+        stem, _, extension = entry.name.partition(".")
+        has_rows = extension.startswith(("json", "parquet", "arrow", "csv", "tsv"))  # unlike a manual's validation.md
+        return stem == "valid" or (stem in ("val", "validation") and has_rows)
     has_training_match = "valid" in entry.name and entry.with_name(entry.name.replace("valid", "train")) in entries
     splits = [mention for mention in _mentions(entry) if mention.split != TRAINING]
     return has_training_match or any(mention.split in VALIDATION or mention.rest == BARE for mention in splits)

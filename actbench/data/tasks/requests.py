@@ -18,7 +18,6 @@ from typing import Any, Literal, NamedTuple
 from actbench.data.file_formats import Row, parse_rows, text_of
 from actbench.errors import BadInput, Problem, nearest
 from actbench.files import read_object
-from actbench.messages import log
 from actbench.store.atomic import sha256
 
 OFFICIAL = {
@@ -138,7 +137,9 @@ def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = Fal
         if "validation" in sizes:  # all but LAMBADA are multiple choice
             raise BadInput(Problem(f"{name} needs a row for each choice, and its items have one", str(folder)))
         if metric not in ("acc", "greedy_acc"):
-            log.warning(f"{name} is scored by acc, not {metric}: how often greedy decoding gives an item's only answer")
+            message = f"'{metric}' cannot be computed for items with a single answer"
+            hint = "write greedy_acc: how often greedy decoding gives that answer"
+            raise BadInput(Problem(message, str(config_file), "task_config.primary_metric", hint=hint))
         return _task(name, "last word", items, "acc", folder, facts)
     if metric not in METRIC_NAMES.values():
         hint = f"choose one of {', '.join(METRIC_NAMES)}"

@@ -96,6 +96,17 @@ class ByHand(nn.Module):
         return self.down(hidden * self.up(x) if self.gate else hidden) + self.adds_input * x
 
 
+class WithResidual(ByHand):
+    def forward(self, x, residual):
+        return super().forward(x) + residual
+
+
+def test_a_block_that_cannot_be_checked_without_a_sample_asks_for_one():
+    block, x = WithResidual(False, torch.square), torch.randn(3, 8)
+    assert "give sample=" in refusal(actbench.swap, block, "relu2", from_scratch=True)
+    assert "changes the output" in refusal(actbench.swap, block, "relu2", from_scratch=True, sample=(x, x))
+
+
 def two(*arguments, **options):
     return nn.Sequential(*(ByHand(*arguments, **options) for _ in range(2)))
 

@@ -164,6 +164,17 @@ def test_a_new_process_restores_it_and_runs_a_users_file_only_if_that_is_trusted
     subprocess.run([sys.executable, "-c", LOAD], check=True, env=environment)
 
 
+def test_a_folder_without_a_mark_is_not_saved_without_its_coefficients(tmp_path):
+    model, batch = build("gpt2")
+    actbench.swap(model, "raf", sample=batch)
+    model.save_pretrained(tmp_path)
+    (tmp_path / "swapped_activations.txt").unlink()
+    model.config.save_pretrained(tmp_path)
+    loaded = AutoModelForCausalLM.from_pretrained(tmp_path)
+    assert "would lose them" in refusal(loaded.save_pretrained, tmp_path)
+    actbench.restore(loaded, tmp_path).save_pretrained(tmp_path / "again")
+
+
 def test_a_folder_names_no_home_folder_and_refuses_an_edited_function(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     (file := tmp_path / "mine.py").write_text(MINE)
