@@ -63,10 +63,10 @@ class TorchDropout(Dropout):
 class TorchAttention(Attention):
     """Uses F.scaled_dot_product_attention."""
 
-    def attend(self, qkv: Tensor, at: Tensor | None = None, *_: Any) -> Tensor:
+    def attend(self, qkv: Tensor, query_positions: Tensor | None = None, *_: Any) -> Tensor:
         """Queries, keys and values (B, T, 3 D) -> (B, T, D), or (B, M, D) of the positions `at` (B, M)."""
         q, k, v = qkv.split(self.widths, dim=-1)
-        q = q if at is None else pick(q, at)
+        q = q if query_positions is None else pick(q, query_positions)
         q, k, v = (y.unflatten(-1, (self.n_heads, -1)).transpose(1, 2) for y in (q, k, v))
         dropout_p = self.dropout.p if self.dropout.active else 0.0
         y = F.scaled_dot_product_attention(q, k, v, dropout_p=dropout_p, is_causal=self.causal)
@@ -76,10 +76,12 @@ class TorchAttention(Attention):
 class AllPositionsBert(Bert):
     """Runs the last block at all positions, like the other blocks."""
 
-    def encode(self, tokens: Tensor, segments: Any = None, real: Any = None, at: Tensor | None = None) -> Tensor:
-        """Token ids (B, T) -> hidden states (B, T, D), or (B, M, D) of the positions `at` (B, M)."""
-        x = super().encode(tokens, segments, real)
-        return x if at is None else pick(x, at)
+    def encode(
+        self, tokens: Tensor, segments: Any = None, attention_mask: Any = None, query_positions: Tensor | None = None
+    ) -> Tensor:
+        """Token ids (B, T) -> hidden states (B, T, D), or (B, M, D) at the `query_positions` (B, M)."""
+        x = super().encode(tokens, segments, attention_mask)
+        return x if query_positions is None else pick(x, query_positions)
 
 
 class LoopOverExperts(MixtureOfExperts):

@@ -79,18 +79,18 @@ class Bert(nn.Module):
         x = tokens + segments if positions is None else tokens + positions + segments
         return self.dropout(self.norm(x))
 
-    def pooled(self, tokens: Tensor, segments: Tensor | None = None, real: Tensor | None = None) -> Tensor:
+    def pooled(self, tokens: Tensor, segments: Tensor | None = None, attention_mask: Tensor | None = None) -> Tensor:
         """Returns the pooler's output (B, D), one vector per text or pair of texts.
 
-        The arguments are those of `encode`, with `real` as its attention mask.
+        The arguments are those of `encode`, with `attention_mask` as its attention mask.
         """
         if self.pooling == "cls":
             cls_position = tokens.new_zeros(len(tokens), 1)
-            return self.pooler(self.encode(tokens, segments, real, query_positions=cls_position))
-        if real is None:
-            real = torch.ones_like(tokens, dtype=torch.bool)
-        hidden = self.encode(tokens, segments, real)  # zero at padding
-        mean = hidden.sum(1, keepdim=True) / real.sum(1).view(-1, 1, 1)
+            return self.pooler(self.encode(tokens, segments, attention_mask, query_positions=cls_position))
+        if attention_mask is None:
+            attention_mask = torch.ones_like(tokens, dtype=torch.bool)
+        hidden = self.encode(tokens, segments, attention_mask)  # zero at padding
+        mean = hidden.sum(1, keepdim=True) / attention_mask.sum(1).view(-1, 1, 1)
         return self.pooler(mean)
 
     def logits(self, tokens: Tensor, segments: Tensor | None = None) -> Tensor:

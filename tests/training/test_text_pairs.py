@@ -59,7 +59,7 @@ def test_the_mean_is_over_real_tokens_and_cls_stays_the_default():
     model = randomized(build(bert_section(pooling="mean"), VOCABULARY, LENGTH, seed=0))
     short = tokens[1:, :4]
     expected = model.pooler(model.encode(short).mean(1, keepdim=True))
-    torch.testing.assert_close(model.pooled(tokens, real=real)[1:], expected, **CLOSE)
+    torch.testing.assert_close(model.pooled(tokens, attention_mask=real)[1:], expected, **CLOSE)
     torch.testing.assert_close(model.pooled(short), expected, **CLOSE)
 
     model = randomized(build(bert_section(), VOCABULARY, LENGTH, seed=0))

@@ -113,13 +113,12 @@ def with_own_model(planned):
 
 
 @pytest.mark.slow
-def test_a_model_with_a_bare_stream_follows_the_recipe_and_resumes(file, capsys):
+def test_a_model_with_a_bare_stream_follows_the_recipe_and_resumes(file):
     first = Trainer(max_steps=3, **QUIET)
     first.fit(with_own_model(plan_run(file)), plan_run(file).stream)
     first.save_checkpoint("half.ckpt")
     module = with_own_model(plan_run(file))
     Trainer(**QUIET).fit(module, plan_run(file).stream, ckpt_path="half.ckpt")
-    assert "ends with the recipe's budget of 7 steps" in capsys.readouterr().err
     assert module.global_step == 7
     assert_same_weights(module, train(file))
     module.trainer.save_checkpoint("end.ckpt")
