@@ -64,7 +64,7 @@ class TorchAttention(Attention):
     """Uses F.scaled_dot_product_attention."""
 
     def attend(self, qkv: Tensor, query_positions: Tensor | None = None, *_: Any) -> Tensor:
-        """Queries, keys and values (B, T, 3 D) -> (B, T, D), or (B, M, D) of the positions `at` (B, M)."""
+        """Queries, keys and values (B, T, 3 D) -> (B, T, D), or (B, M, D) at the `query_positions` (B, M)."""
         q, k, v = qkv.split(self.widths, dim=-1)
         q = q if query_positions is None else pick(q, query_positions)
         q, k, v = (y.unflatten(-1, (self.n_heads, -1)).transpose(1, 2) for y in (q, k, v))

@@ -82,7 +82,7 @@ class Bert(nn.Module):
     def pooled(self, tokens: Tensor, segments: Tensor | None = None, attention_mask: Tensor | None = None) -> Tensor:
         """Returns the pooler's output (B, D), one vector per text or pair of texts.
 
-        The arguments are those of `encode`, with `attention_mask` as its attention mask.
+        The arguments are those of `encode`.
         """
         if self.pooling == "cls":
             cls_position = tokens.new_zeros(len(tokens), 1)

@@ -119,6 +119,8 @@ def test_functions_are_the_same_only_with_equal_tails_and_gradients_and_nothing_
     assert are_same_function(matched(Disguise("relu", 3, 0.5), 0.6), matched(create("relu"), 0.6), WIDTH)
     for other in (Leaking(), Capped(), create("reglu"), create("apl"), Disguise("relu", 1.01, 1)):
         assert not are_same_function(other, relu, WIDTH)
+    assert are_same_function(create("swiglu"), create("glu", inner="silu"), WIDTH)
+    assert not are_same_function(create("swiglu"), create("geglu"), WIDTH)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """Scores are those of scikit-learn, scipy and SQuAD's official scripts, and never undefined."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -9,9 +10,12 @@ import sklearn.metrics
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from actbench.config.finetuning import SquadSettings
+from actbench.data.tasks import squad
 from actbench.data.tasks.base import Answer, Question, Task
+from actbench.data.tasks.encoding import Windows
 from actbench.evaluation.metrics import normalize, score, squad_v1, squad_v2
-from actbench.evaluation.predict import Span, best_spans, choose_threshold
+from actbench.evaluation.predict import Span, best_spans, choose_threshold, score_outputs
 
 CLASSES = Task("t", "classification", ("no", "yes"), ("accuracy", "f1", "matthews"))
 SCORES = Task("t", "regression", (), ("pearson", "spearman"))
@@ -99,6 +103,14 @@ def test_the_best_pair_in_order_and_within_the_limits_is_the_answer():
     assert best([5, 0, 0, 1], [0, 0, 0, 5]) == "a b c d" and best([5, 0, 0, 1], [0, 0, 0, 5], longest=3) == "d"
     assert best([1, 5, 4, 0], [7, 0, 0, 6], n_best=2) == "b c d"
     assert best([0, 0, 0, 9], [9, 0, 0, 0], n_best=1) == best([], []) == ""
+
+
+@pytest.mark.parametrize(("threshold", "answer"), [(1.9, ""), (2.1, "a")])
+def test_a_model_abstains_if_its_null_score_exceeds_the_best_span_by_the_threshold(threshold, answer):
+    examples = Mock(Windows, **vars(windows([0], [0])))
+    outputs = [logits([3, 0, 0], [3, 0, 0], null=8)]
+    scored = score_outputs(squad.TASKS["squad_v2"], SquadSettings(), examples, outputs, threshold)
+    assert scored.answers == {"0": answer}
 
 
 def test_a_question_takes_the_best_span_and_the_lowest_null_score_of_its_windows():

@@ -63,3 +63,10 @@ def test_the_keys_that_differ_from_the_stopped_run_are_named(recipe, tmp_path, c
     shorter = tmp_path / "shorter.jsonl"
     shorter.write_text("".join(corpus_file.read_text().splitlines(keepends=True)[:200]))
     assert f"{name} differs in its corpus" in message("optimizer.lr=0.25", f"corpus.files=[{shorter}]")
+
+
+def test_checkpoints_are_saved_as_often_as_the_recipe_says(tiny_recipe, monkeypatch):
+    steps = []
+    monkeypatch.setattr("actbench.training.loop.Loop.save", lambda loop: steps.append(loop.step))
+    train(tiny_recipe(), "checkpoint.every_steps=5")
+    assert steps == [5, 10, 12]
