@@ -13,7 +13,7 @@ from actbench.config.schema import OptimizerSection
 from actbench.nn.build import build
 from actbench.nn.moe import experts
 from actbench.nn.moe.experts import ExpertActivations, MixtureOfExperts
-from actbench.nn.moe.router import with_router_losses
+from actbench.nn.moe.router import layer_statistics, watch_routers, with_router_losses
 from actbench.training.activation_record import sample_inputs
 from actbench.training.optimization.optimizer import make_optimizer
 from support.model_sections import CLOSE, LENGTH, VOCABULARY, act, gpt_section, ids, randomized
@@ -169,6 +169,15 @@ def test_training_minimises_the_published_losses_of_the_routers():
     expected = 3 + 0.5 * load_balance + 0.25 / 2 * router_z  # megablocks divides by top_k
     torch.testing.assert_close([total, *reported], [expected, load_balance, router_z])
     torch.testing.assert_close(*(torch.autograd.grad(loss, layer.router.weight) for loss in (total, expected)))
+
+
+def test_the_reported_load_counts_every_choice_of_an_expert():
+    layer, x = block().eval(), rows()
+    with watch_routers(layer) as sums:
+        layer(x)
+    chosen = F.linear(x, layer.router.weight).topk(2).indices
+    expected = torch.bincount(chosen.flatten(), minlength=6) / chosen.numel()
+    assert layer_statistics(sums["router"])["load"] == pytest.approx(expected.tolist())
 
 
 def test_initial_weights_are_those_of_a_pair_and_of_a_mixture_with_more_experts():

@@ -98,8 +98,8 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert [row["verdict"] for row in quick.facts()["results"]] == ["baseline", "not shown", "not shown"]
     notes = sorted(yaml.safe_load(file.read_text())["note"] for file in Path("runs").glob("try-*/study.yaml"))
     assert [note.partition("may fade. ")[2] for note in notes] == [
-        "They give no verdict.",
         "The verdict comes from long.",
+        "They give no verdict.",
     ]
 
 
