@@ -25,21 +25,28 @@ def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> No
     """Raises BadInput if a block class modifies its activation's output, or cannot be run to find out."""
     first_of_kind = {type(slot.parent): slot for slot in reversed(slots) if slot.width}
     for kind, slot in first_of_kind.items():
-        try:
-            with torch.compiler.set_stance("force_eager"):
-                is_changed = _is_changed(slot, _caller(model, slot, sample))
-        except Exception as error:  # a block may raise anything
-            if sample is not None or _has_no_data(slot):
-                continue
+        is_changed = _try_is_changed(model, slot, sample)
+        if is_changed is None and hasattr(model, "dummy_inputs"):  # the models of transformers come with a sample
+            is_changed = _try_is_changed(model, slot, model.dummy_inputs)
+        if is_changed is None and sample is None and not _has_no_data(slot):
             message = f"{kind.__name__} cannot be called on its own, to check what it does with the activation's output"
             hint = "give sample=, an input of the model; or name the activations with where="
-            raise BadInput(Problem(message, hint=hint)) from error
+            raise BadInput(Problem(message, hint=hint))
         if is_changed:
             message = (
                 f"{kind.__name__} changes the output of {slot.name} before the down projection (e.g. with a square, "
                 "a factor or a norm), so it would not compute the function that try trained"
             )
             raise BadInput(Problem(message, hint="remove that step, or keep it by naming the activations with where="))
+
+
+def _try_is_changed(model: nn.Module, slot: Slot, sample: Any) -> bool | None:
+    """Whether the block modifies the activation's output; None if it cannot be run."""
+    try:
+        with torch.compiler.set_stance("force_eager"):
+            return _is_changed(slot, _caller(model, slot, sample))
+    except Exception:  # a block may raise anything
+        return None
 
 
 def _has_no_data(slot: Slot) -> bool:
