@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Literal
 
-from actbench.analysis.estimates import Estimate, paired
-from actbench.analysis.verdicts import ClaimVerdict, Direction, Policy, decide, on_claim
+from actbench.analysis.estimates import Estimate, Interval, paired
+from actbench.analysis.verdicts import ENOUGH_PAIRS, ClaimVerdict, Direction, Policy, Verdict, decide, on_claim
 
 PooledVerdict = ClaimVerdict | Literal["depends on the set-up"]
 
@@ -29,3 +29,8 @@ def pooled_verdict(pooled: Estimate, by_setup: Sequence[Estimate], pairs: int, b
     if {"better", "worse"} <= verdicts:
         return "depends on the set-up"
     return on_claim(decide(pooled.interval(), pairs, policy))
+
+
+def published_verdict(interval: Interval) -> Verdict:
+    """Returns the verdict on the loss difference in one of our published models, all of which have enough seeds."""
+    return decide(interval, ENOUGH_PAIRS, Policy())

@@ -154,7 +154,7 @@ def draw_notes(compared: Iterable[Cohort]) -> list[str]:
             shared.setdefault(cohort.train_size, set()).update(draws)
     return [
         f"The pairs share {plural(len(draws), 'random subset')} of {size:,} training examples, so the verdicts hold "
-        "only for those examples. To give each pair its own subset, fine-tune in a study, without draws: shared."
+        "only for those examples. To give each pair its own subset, fine-tune in a study with draws: per_pair."
         for size, draws in sorted(shared.items())
     ]
 

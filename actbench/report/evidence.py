@@ -9,7 +9,8 @@ from pydantic import TypeAdapter
 
 from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.estimates import Interval
-from actbench.analysis.verdicts import ENOUGH_PAIRS, Policy, decide, in_words
+from actbench.analysis.pooling import published_verdict
+from actbench.analysis.verdicts import in_words
 from actbench.report.numbers import fixed, millions
 from actbench.report.spelling import spelled
 from actbench.report.tables.table import Table, number, text
@@ -89,7 +90,7 @@ def evidence_table(comparison_set: ComparisonSet) -> Table:
                 }
             )
             top = evidence.models[-1]
-            verdict = in_words(decide(top.interval, ENOUGH_PAIRS, Policy()))  # all our models have enough seeds
+            verdict = in_words(published_verdict(top.interval))
             size = f"{millions(top.parameters)} parameters"
             largest.append(f"{name} is {verdict} at {size} ({_cell(top.mean, top.interval)} nats)")
     columns = [text("difference"), number("your runs", "yours"), number("our published runs", "ours")]

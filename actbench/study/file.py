@@ -115,8 +115,6 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
             jobs.append(added_jobs)
             added[label_of(added_jobs[0].recipe)] = activation
     all_jobs = list(itertools.chain(*jobs))
-    if n_seeds > 1:
-        all_jobs = [job.for_several_pairs() for job in all_jobs]
     snapshot = snapshot_of(source, bases, recipe_changes, list(added.values()), (job.recipe for job in all_jobs))
     return LoadedStudy(study, all_jobs, tuple(warnings), added, path, replace(snapshot, file_hash=file_hash(path)))
 

@@ -101,8 +101,8 @@ class FinetuneFollowUp(BaseFollowUp):
     draws: Literal["shared", "per_pair"] | None = None
     """how the random subsets of the training examples are chosen. `per_pair` adds 1000 times the pre-training seed to
     `seeds`, so each pair gets [its own subsets](studies.md#downstream-jobs). `shared`: all pairs get the same subsets.
-    null:
-    `per_pair` if there is a `train_size` and the study has several pre-training seeds, and `shared` otherwise"""
+    null: `per_pair` if there is a `train_size` and the study has several pre-training seeds, unless the study already
+    has runs on shared subsets"""
     data: PathText | None = None
     """the folder of the task data, relative to the working folder; null or `hub` downloads the data. Not for
     `probes`"""

@@ -18,6 +18,7 @@ from typing import Any
 import torch
 
 from actbench.activations.notation import name_and_options
+from actbench.activations.options import canonical
 from actbench.config import Recipe
 from actbench.config.model import ActivationSpec
 from actbench.config.placement import (
@@ -185,12 +186,14 @@ def _is_same_activation(written: Any, inherited: Any) -> bool:
         written = {"name": name, **options}
     if not isinstance(written, dict) or not isinstance(inherited, dict):
         return written == inherited
-    for key, value in written.items():
-        if key == "name" and short_name(str(value)) != short_name(inherited[key]):
-            return False
-        if key != "name" and key in inherited and str(value) != str(inherited[key]):
-            return False
-    return True
+    name = str(written.get("name", inherited["name"]))
+    if short_name(name) != short_name(inherited["name"]):
+        return False
+    shared = (written.keys() & inherited.keys()) - {"name"}
+    if any(str(written[key]) != str(inherited[key]) for key in shared):
+        return False
+    further = {key: value for key, value in written.items() if key not in inherited and key != "matched_scale"}
+    return not further or not canonical(name, further)  # the parent's recipe leaves out options at their defaults
 
 
 def _report_changes(recipe: Recipe, before: Recipe, parent: Run) -> None:

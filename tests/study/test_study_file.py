@@ -227,11 +227,6 @@ def test_set_reaches_every_kind_of_follow_up(study_file):
         assert f"--set {key}: {expected}" in refusal(load_study, path, Changes((key,)))
 
 
-def test_seeds_that_two_pairs_could_share_are_refused(problems):
-    colliding = {**GLUE, "seeds": [0, 1000], "settings": {"train_size": 8}}
-    assert "a multiple of 1000" in problems(experiment(seeds=[0, 1], follow_ups=[colliding]))
-
-
 def test_a_plan_says_when_no_model_has_the_seeds_for_a_verdict(study_file):
     def warnings(*experiments):
         return command("study", "plan", study_file(experiments=list(experiments))).stderr

@@ -49,6 +49,8 @@ def test_the_parents_model_does_not_overrule_the_users_file(encoder, tiny_recipe
     change = re.search("--set '(.*)'", refusal(warm_start_recipe, path, [], encoder))[1]
     model = warm_start_recipe(path, [change], encoder).model
     assert (model.activation.name, model.dropout) == (("raf", 0.25) if "dropout" in written else ("relu", 0.1))
+    other_options = tiny_recipe(model={"activation": {"name": "raf", "sharing": "channel"}})
+    assert "model.activation: differs" in refusal(warm_start_recipe, other_options, [], encoder)
     assert warm_start_recipe(tiny_recipe(model={"activation": "RAF"}), [], encoder).model.activation.name == "raf"
 
 

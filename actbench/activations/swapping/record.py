@@ -40,6 +40,7 @@ class SwapRecord(BaseModel):
     from_scratch: bool = False
     scale: Scale = UNSCALED
     takes_value: bool = False  # gated, and not of the form f(gate) * value
+    _saved_bytes: int = 0  # the size of the tensor that the record was read from
 
     def build(self) -> Activation:
         """Returns a new activation on the CPU. Raises BadInput for an unknown name or invalid options."""
@@ -69,7 +70,7 @@ class SwapRecord(BaseModel):
         return None
 
     def as_tensor(self) -> Tensor:
-        """Encodes the record as a CPU tensor (N,) of -1 and 1. Paths get ~ in place of the user's home folder."""
+        """Encodes the record as a CPU tensor (N,) of -1 and 1, with ~ for the home folder in `name`."""
         record, length = self.model_copy(deep=True), 0
         if record.fitted:
             for key in ("numerator", "denominator"):  # stored under their own keys, and different in each run
@@ -77,8 +78,10 @@ class SwapRecord(BaseModel):
             without_range = record.model_dump_json(exclude={"fitted": {"range"}}, exclude_defaults=True)
             length = len(without_range.encode()) + RANGE_BYTES
         # The padding keeps the shape that the tensor has in checkpoints that hold the full path.
-        length = max(length, len(record.model_dump_json(exclude_defaults=True).encode()))
-        text = record.model_dump_json(exclude_defaults=True).replace(f'"{Path.home()}/', '"~/').encode().ljust(length)
+        length = max(length, self._saved_bytes, len(record.model_dump_json(exclude_defaults=True).encode()))
+        if record.name.startswith(home := f"{Path.home()}/"):
+            record.name = f"~/{record.name.removeprefix(home)}"
+        text = record.model_dump_json(exclude_defaults=True).encode().ljust(length)
         bits = np.unpackbits(np.frombuffer(text, dtype=np.uint8))
         return 2 * torch.from_numpy(bits).float() - 1
 
@@ -90,7 +93,10 @@ def read_record(tensor: Tensor, where: str) -> SwapRecord:
         if values.min() > 0:  # earlier releases saved the bytes themselves
             return SwapRecord.model_validate_json(values.round().astype(np.uint8).tobytes())
         if abs(values).min() > abs(values).max() / 2:  # in an average of different records, some signs cancel
-            return SwapRecord.model_validate_json(np.packbits(values > 0).tobytes())
+            text = np.packbits(values > 0).tobytes()
+            record = SwapRecord.model_validate_json(text)
+            record._saved_bytes = len(text)
+            return record
     hint = "models can be averaged if they were swapped with the same activation, options and sample"
     raise BadInput(Problem("damaged: it does not describe an activation", key=where, hint=hint))
 

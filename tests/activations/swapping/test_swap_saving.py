@@ -175,6 +175,17 @@ def test_a_folder_without_a_mark_is_not_saved_without_its_coefficients(tmp_path)
     actbench.restore(loaded, tmp_path).save_pretrained(tmp_path / "again")
 
 
+def test_a_path_in_the_home_folder_loads_again_and_keeps_the_tensors_shapes(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (file := tmp_path / "mine.py").write_text(MINE)
+    model, batch = build("llama")
+    actbench.swap(model, f"{file}:Act", sample=batch)
+    state = model.state_dict()
+    model.load_state_dict(state)
+    restored = actbench.restore(build("llama")[0], state, trust_code=True).state_dict()
+    assert all(restored[key].shape == tensor.shape for key, tensor in state.items())
+
+
 def test_a_folder_names_no_home_folder_and_refuses_an_edited_function(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     (file := tmp_path / "mine.py").write_text(MINE)
