@@ -138,3 +138,9 @@ def test_macro_f1_weighs_every_class_that_occurs_alike():
     task = Task("own", "classification", ("a", "b", "c", "absent"), ("macro_f1",))
     predictions, labels = np.array([0, 0, 0, 0, 1]), np.array([0.0, 0, 0, 2, 1])
     assert score(task, predictions, labels)["macro_f1"] == pytest.approx((6 / 7 + 1 + 0) / 3)
+
+
+@pytest.mark.parametrize(("golds", "threshold"), [(([], []), -3), ((["b"], []), 1), ((["b"], ["b"]), 5)])
+def test_the_threshold_lies_between_two_margins_or_one_beyond_them(golds, threshold):
+    questions = [question(str(i), *gold) for i, gold in enumerate(golds)]
+    assert choose_threshold(questions, [Span("b", -2.0), Span("b", 4.0)]) == threshold
