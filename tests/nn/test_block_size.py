@@ -7,6 +7,7 @@ from actbench.evaluation.load import load
 from actbench.legacy.corrected import as_trained, correction_tags
 from actbench.nn.build import skeleton
 from actbench.nn.size import size
+from actbench.nn.width import _refine_width
 from actbench.store import Run
 from actbench.training.block_notes import describe_blocks
 from support.commands import command
@@ -91,3 +92,7 @@ def test_a_resized_run_is_loaded_and_trained_further(tiny_recipe, tmp_path):
     command("pretrain", "-r", recipe, "--runs", tmp_path / "second", "--from", parent, "--set", "model.dropout=0.2")
     (child,) = tmp_path.glob("second/*-growth-*")
     assert inner_width(load(Run(parent))) == inner_width(load(Run(child))) == 40
+
+
+def test_the_search_in_finer_steps_finds_the_width_that_matches():
+    assert _refine_width(96, lambda width: (width - 101) / 10, gpt_section()) == 101
