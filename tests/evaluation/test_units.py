@@ -68,7 +68,8 @@ def test_the_share_is_the_smallest_that_keeps_perplexity_within_one_percent():
 @pytest.mark.parametrize("factor", [1, 0.01])
 def test_the_largest_values_are_those_of_all_batches(factor):
     model, batch = model_and_batch("swiglu")
-    model.layers[0].feed_forward.up.weight.mul_(factor)
+    for parameter in model.layers[0].feed_forward.parameters():
+        parameter.mul_(factor)
     found = units(model, [{key: value[rows] for key, value in batch.items()} for rows in (slice(1), slice(1, None))])
     seen = []
     model.layers[0].feed_forward.activation.register_forward_hook(lambda _, pair, h: seen.extend([h, *pair]))
