@@ -10,7 +10,7 @@ import math
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
-from actbench.activations.arguments import groups, is_block, is_wrapped_module, with_width
+from actbench.activations.arguments import BlockContext, groups, is_block, is_wrapped_module, with_width
 from actbench.activations.context import seeded, widen
 from actbench.activations.custom.construction import construct_custom
 
@@ -24,11 +24,14 @@ def is_custom(cls: type[Activation]) -> bool:
     return is_wrapped_module(cls) or not cls.__module__.startswith("actbench.")
 
 
-def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> Activation:
-    """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown."""
+def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None, seed: int = 0) -> Activation:
+    """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown.
+
+    Random numbers in the constructor are drawn from `seed`, and leave the process's generators untouched.
+    """
     if is_custom(cls):
-        return construct_custom(cls, options, width)
-    with seeded():  # so that a random initialisation is the same in every run
+        return construct_custom(cls, options, width, BlockContext(seed=seed))
+    with seeded(seed):
         activation = cls(**with_width(cls, options, width))
     widen(activation)
     if activation.block_width is None:

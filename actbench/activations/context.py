@@ -1,6 +1,7 @@
 """Makes building an activation independent of the process's random state, default device and default dtype."""
 
 import contextlib
+import hashlib
 import random
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
@@ -9,12 +10,19 @@ if TYPE_CHECKING:
     from torch import nn
 
 
+def keyed_seed(key: str, seed: int) -> int:
+    """Derives a separate 63-bit seed for each `key`, such as a tensor's name."""
+    digest = hashlib.blake2b(f"{seed}/{key}".encode(), digest_size=8).digest()
+    return int.from_bytes(digest, "little") >> 1
+
+
 @contextlib.contextmanager
 def seeded(seed: int = 0) -> Iterator[None]:
     """Seeds the global RNGs inside the `with` block, and restores their state afterwards."""
     import numpy as np
     import torch
 
+    seed %= 2**32  # NumPy takes no more
     torch_state = torch.get_rng_state()
     python_state = random.getstate()
     numpy_state = np.random.get_state()

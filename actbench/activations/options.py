@@ -74,10 +74,11 @@ def scale_from(constants: Any) -> Scale:
     raise BadInput(Problem(f"{constants!r} is not a scale", key="matched_scale", hint=hint))
 
 
-def create_with(name: str, options: Mapping[str, Any], width: int | None) -> Activation:
+def create_with(name: str, options: Mapping[str, Any], width: int | None, seed: int = 0) -> Activation:
     """Like `create`, but takes the name and the options separately, as a run or a checkpoint stores them.
 
-    The options are a mapping, so their keys cannot clash with the arguments of `create`.
+    The options are a mapping, so their keys cannot clash with the arguments of `create`. `seed` determines a
+    random initialisation.
     """
     import torch
 
@@ -92,7 +93,7 @@ def create_with(name: str, options: Mapping[str, Any], width: int | None) -> Act
         if problems:
             raise BadInput(problems)
         try:
-            activation = construct(cls, validate_options(cls, options), width)
+            activation = construct(cls, validate_options(cls, options), width, seed)
         except ValueError as error:
             raise BadInput(Problem(str(error), key=name)) from None
         if any(parameter.is_meta for parameter in activation.parameters()):

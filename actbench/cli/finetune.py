@@ -226,7 +226,7 @@ def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
         check_data(follow_up, parent.recipe)
         parent = import_model(parent)
     plans, grid = plan_tuned_runs(parent, follow_up, options.runs), follow_up.grid
-    announce(follow_up, options.runs)
+    announce(follow_up, options.runs, [parent.recipe])
     if not all(plan.run.manifest for plan in plans):
         if options.jobs > 1:
             _train_in_jobs(plans, follow_up, options)

@@ -8,6 +8,7 @@ from safetensors import SafetensorError
 from safetensors.torch import load_model
 from torch import nn
 
+from actbench.activations.custom.sources import SEEDED, TAG
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.placement import with_copied_files
 from actbench.config.reading.resolve import read_recorded_settings
@@ -20,7 +21,7 @@ from actbench.errors import BadInput, Problem
 from actbench.evaluation.kinds import check_keeps_weights, check_pretrained
 from actbench.legacy.corrected import as_trained
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
-from actbench.nn.build import skeleton
+from actbench.nn.build import seed_activations, skeleton
 from actbench.nn.gpt import Gpt, GptClassifier
 from actbench.nn.heads import Classifier, Spans
 from actbench.nn.init import initialize_head
@@ -117,7 +118,7 @@ def device_of(run: Run) -> str:
 def load(run: Run) -> Bert | Gpt:
     """Loads a pre-trained run's model. Raises BadInput for any other kind of run, or if the weights do not load."""
     check_pretrained(run)
-    model = skeleton(recipe_of(run).model, run.info["data"]["vocabulary_size"], run.recipe.finetuning_length)
+    model = _untrained(run, run.info["data"]["vocabulary_size"], run.recipe.finetuning_length)
     _load_weights(model, run)
     return model
 
@@ -128,7 +129,7 @@ def load_any(run: Run) -> Bert | Gpt | Finetuned:
         return load(run)
     check_keeps_weights(run)
     size = run.info["encoder"]
-    encoder = skeleton(recipe_of(run).model, size["vocabulary_size"], size["length"])
+    encoder = _untrained(run, size["vocabulary_size"], size["length"])
     model = with_head(encoder, run.recipe, task_of(run), seed=0)
     _load_weights(model, run)
     return model
@@ -161,6 +162,14 @@ def check_reads_text(run: Run) -> None:
     if run.recipe.corpus.source == "recall":
         message = f"{run.id} was trained on associative recall, and cannot read a text"
         raise BadInput(Problem(message, hint="actbench runs show gives its validation_accuracy"))
+
+
+def _untrained(run: Run, vocab_size: int, length: int) -> Bert | Gpt:
+    """Builds the run's model. Its activations are initialised as they were in the run, so that plots can show that."""
+    model = skeleton(recipe_of(run).model, vocab_size, length)
+    if any(SEEDED in code.split(TAG) for code in run.info.get("code", {}).values()):
+        seed_activations(model, run.recipe.seed)
+    return model
 
 
 def _load_weights(model: nn.Module, run: Run) -> None:

@@ -15,6 +15,7 @@ The analysis and the reports import this module to find runs affected by since-f
 
 from __future__ import annotations
 
+import glob
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -40,33 +41,29 @@ if TYPE_CHECKING:
     from actbench.data.tokens.packing import TokenData
 
 
-def folder_of(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None = None
-) -> Path:
-    """Returns the folder of the recipe's run on these tokens. `code`, if given, overrides the recipe's `code_hashes`.
+def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> Path:
+    """Returns the folder of the recipe's run on these tokens.
 
     The built-in corpus depends on the packages that were installed when a machine first used it. If there is no exact
     match, a finished run that differs only in its version of that corpus is therefore accepted.
     """
-    names = candidate_names(recipe, runs, tokens, set_facts, code)
+    names = candidate_names(recipe, runs, tokens, set_facts)
     wrong = with_wrong_mixture_weights(runs, names, tokens)
     folder = run_folder(runs, [name for name in names if name not in wrong])
     if not folder.exists():
-        for run in on_other_texts(recipe, runs, tokens, set_facts, code):
+        for run in on_other_texts(recipe, runs, tokens, set_facts):
             if run.status == "finished":
                 return run.folder
     return folder
 
 
-def on_other_texts(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
-) -> Iterator[Run]:
+def on_other_texts(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> Iterator[Run]:
     """Yields the recipe's stored runs, finished or not, on a built-in corpus from other package versions."""
     if recipe.corpus.source != "builtin" or recipe.tokenizer.file:
         return
     data_hashes = {stored.data_hash for stored in _hashed_by_runs(runs, name_prefix(recipe))}
     for data_hash in sorted(data_hashes - {tokens.hash}):
-        for name in candidate_names(recipe, runs, replace(tokens, hash=data_hash), set_facts, code):
+        for name in candidate_names(recipe, runs, replace(tokens, hash=data_hash), set_facts):
             if (runs / name / "run.json").exists():
                 yield Run(runs / name)
 
@@ -106,20 +103,18 @@ def run_names(
     return names
 
 
-def candidate_names(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
-) -> list[str]:
+def candidate_names(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> list[str]:
     """Returns the names under which the recipe's run may be stored, starting with the name for a new run.
 
     If none of them exists, appends the name of a stored run that differs only in its checkpoint interval, if any.
     """
-    names = _names_by_stored_code(recipe, runs, tokens, set_facts, code)
+    names = _names_by_stored_code(recipe, runs, tokens, set_facts)
     if any((runs / name).exists() for name in names):
         return names
     intervals = {stored.every_steps for stored in _hashed_by_runs(runs, name_prefix(recipe))}
     for every_steps in sorted(intervals - {recipe.checkpoint.every_steps}):
         as_stored = recipe.model_copy(update={"checkpoint": CheckpointSection(every_steps=every_steps)})
-        for name in _names_by_stored_code(as_stored, runs, tokens, set_facts, code):
+        for name in _names_by_stored_code(as_stored, runs, tokens, set_facts):
             # Without a checkpoint, the run would restart from scratch and record an interval that its name lacks.
             if Run(runs / name).manifest is not None or RunWriter(runs / name).checkpoint.exists():
                 return [*names, name]
@@ -127,17 +122,17 @@ def candidate_names(
 
 
 def _names_by_stored_code(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]
 ) -> list[str]:
     """Returns the recipe's `run_names`, adjusted by comparing the source code stored in existing runs.
 
     A stored run's name may come from an older hash that missed a statement. A run that stores the same code is added
     under its own name. A run that stores different code is skipped, and a fallback name is used instead.
     """
-    names = run_names(recipe, tokens, set_facts, code)
+    names = run_names(recipe, tokens, set_facts)
     if not user_files(recipe):
         return names
-    code = dict(code or code_hashes(recipe))
+    code = code_hashes(recipe)
     new_name, *earlier_names = names
     fallback_names = run_names(recipe, tokens, set_facts, code | {"name": "spare"})
     names = [new_name, *fallback_names, *earlier_names]
@@ -155,15 +150,6 @@ def _names_by_stored_code(
             else:
                 names = [other for other in names if other != name]
     return names
-
-
-def single_file_hashes(recipe: Recipe) -> dict[str, str]:
-    """Returns the `code_hashes` of a stored run that copied each activation's file but none of its dependencies."""
-    hashes = code_hashes(recipe)
-    for slot, spec in placement(recipe.model).items():
-        if file := source_file(spec.name):
-            hashes[slot] = _rehashed(hashes[slot], file, spec.name)
-    return hashes
 
 
 def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict[str, str]:
@@ -205,15 +191,6 @@ def sibling_runs(folder: Path) -> list[str]:
 def runs_with_prefix(runs: Path, prefix: str) -> list[str]:
     """Returns the names of the folders in `runs` that consist of this prefix and a hash."""
     return _listing(runs).get(prefix, [])
-
-
-def has_run_before_check_of_copies(runs: Path, prefix: str) -> bool:
-    """Whether a run with this prefix is from 0.1.0, which did not check that a run's source copy was complete."""
-    for name in runs_with_prefix(runs, prefix):
-        with suppress(BadInput):
-            if Run(runs / name).info["environment"]["actbench"] == "0.1.0":
-                return True
-    return False
 
 
 def _names_by_prefix(runs: Path) -> dict[str, list[str]]:
@@ -275,18 +252,18 @@ def finetuning_folder(runs: Path, name_without: Callable[[Collection[str]], str]
     return runs / name_without(["keep_weights", *unused])
 
 
-def turns_clipping_off(runs: Path, settings: FinetuneSettings) -> bool:
-    """Whether `clip_norm` is left at its default, and this runs folder keeps the old default of no clipping."""
-    return "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve())
+def turns_clipping_off(runs: Path, recipe: Recipe, settings: FinetuneSettings) -> bool:
+    """Whether `clip_norm` is left at its default, and the recipe's model keeps the old default of no clipping."""
+    return "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve(), recipe.name)
 
 
 @cache  # a study calls this once per run
-def predates_clipping(runs: Path) -> bool:
-    """Whether the folder has fine-tuning runs from a version that did not clip gradients by default.
+def predates_clipping(runs: Path, model: str) -> bool:
+    """Whether this model has fine-tuning runs from a version that did not clip gradients by default.
 
-    Such a folder keeps the old default, so that its runs are still found and new ones can be paired with them.
+    Such a model keeps the old default, so that its runs are still found and new ones can be paired with them.
     """
-    for record in runs.glob("*-s*-s*/run.json"):
+    for record in runs.glob(f"{glob.escape(model)}-*-s*-s*/run.json"):
         with suppress(BadInput, KeyError):  # corrupted, or not a fine-tuning run
             if "accumulate" not in Run(record.parent).info["finetune"]:  # a setting that came with the new default
                 return True

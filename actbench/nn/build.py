@@ -9,7 +9,10 @@ import torch
 from torch import nn
 
 from actbench.activations import Activation
-from actbench.config.placement import expert_slot
+from actbench.activations.context import keyed_seed
+from actbench.activations.options import create_with
+from actbench.activations.registry import is_built_in
+from actbench.config.placement import EXPERT, expert_slot, placement
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.bert import Bert
 from actbench.nn.block import FeedForward
@@ -24,6 +27,7 @@ def build(config: BertSection | GptSection, vocab_size: int, length: int, seed: 
     """A new model whose initial weights depend only on (config, seed)."""
     model = skeleton(config, vocab_size, length)
     initialize(model, config, seed)
+    seed_activations(model, seed)
     return model
 
 
@@ -35,6 +39,21 @@ def skeleton(config: BertSection | GptSection, vocab_size: int, length: int) -> 
     return model
 
 
+def seed_activations(model: Bert | Gpt, seed: int) -> None:
+    """Gives each activation site its own random initialisation, if a user's constructor draws one.
+
+    Only parameters and buffers are drawn again. Other attributes must stay as in `skeleton`, because a checkpoint does
+    not store them.
+    """
+    specs = placement(vars(model)["built_from"])
+    for slot, (activation, width) in _slots(model).items():
+        spec = specs[slot.partition(EXPERT)[0]]
+        if not is_built_in(spec.name):
+            drawn = create_with(spec.name, spec.options, width, keyed_seed(slot, seed))
+            activation.load_state_dict(drawn.state_dict())
+    vars(model)["activation_seed"] = seed
+
+
 def trained_and_untrained(model: nn.Module) -> dict[str, tuple[Activation, Activation]]:
     """Returns, per activation site, the model's activation and a newly initialised copy.
 
@@ -44,7 +63,10 @@ def trained_and_untrained(model: nn.Module) -> dict[str, tuple[Activation, Activ
     if built is None:
         return {}
     with torch.random.fork_rng(devices=[]):
-        untrained = activation_slots(skeleton(vars(built)["built_from"], vocab_size=1, length=1))
+        new = skeleton(vars(built)["built_from"], vocab_size=1, length=1)
+    if "activation_seed" in vars(built):
+        seed_activations(new, vars(built)["activation_seed"])
+    untrained = activation_slots(new)
     return {slot: (activation, untrained[slot]) for slot, activation in activation_slots(built).items()}
 
 

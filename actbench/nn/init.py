@@ -3,13 +3,13 @@
 So two models that differ in one component have bit-identical values in every tensor that they have in common.
 """
 
-import hashlib
 import math
 
 import torch
 from torch import Tensor, nn
 
 from actbench.activations import Activation
+from actbench.activations.context import keyed_seed
 from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
@@ -87,7 +87,7 @@ def _initialize_custom_block(custom: CustomBlock, name: str, config: BertSection
     if config.family == "gpt" and config.init_outputs == "zero" and not learns_from_zero(custom.blueprint):
         config = config.model_copy(update={"init_outputs": "scaled"})
     block = custom.block
-    block.load_state_dict(custom.blueprint.build(_keyed_seed(name, seed) % 2**32).state_dict())
+    block.load_state_dict(custom.blueprint.build(keyed_seed(name, seed)).state_dict())
     for role, matrix in custom.drawn_matrices().items():
         weight = matrix.of(block.get_parameter(matrix.parameter))
         std = _linear_std(f"{name}.{role.rpartition('.')[2]}", weight, config)
@@ -110,13 +110,8 @@ def _linear_std(name: str, weight: Tensor, config: BertSection | GptSection) -> 
     return config.weight_std
 
 
-def _keyed_seed(key: str, seed: int) -> int:
-    digest = hashlib.blake2b(f"{seed}/{key}".encode(), digest_size=8).digest()
-    return int.from_bytes(digest, "little") >> 1
-
-
 def _normal(tensor: Tensor, std: float, key: str, seed: int) -> None:
-    generator = torch.Generator().manual_seed(_keyed_seed(key, seed))
+    generator = torch.Generator().manual_seed(keyed_seed(key, seed))
     tensor.copy_(torch.empty(tensor.shape).normal_(0.0, std, generator=generator))
 
 

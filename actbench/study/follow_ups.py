@@ -397,13 +397,13 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
         raise BadInput(Problem(message, hint="give it a corpus"))
 
 
-def announce(follow_up: FollowUp, runs: Path) -> None:
-    """Logs the choices made for the user: how a table was parsed, and whether the runs folder turns clipping off."""
+def announce(follow_up: FollowUp, runs: Path, recipes: Sequence[Recipe]) -> None:
+    """Logs the choices made for the user: how a table was parsed, and whether stored runs turn clipping off."""
     if isinstance(follow_up, TableFollowUp):
         describe_table(_table(follow_up))
     if not isinstance(follow_up, FinetuneFollowUp) or "clip_norm" in follow_up.grid.axes:
         return
-    if turns_clipping_off(runs, follow_up.settings):
+    if any(turns_clipping_off(runs, recipe, follow_up.settings) for recipe in recipes):
         log.warning(NOT_CLIPPED)
 
 

@@ -182,7 +182,7 @@ class Graph:
         if isinstance(plan, ImportPlan):
             return plan
         if recipe.corpus.source == "builtin" and plan.tokens.hash in self.required_texts:
-            folder = run_folder(self.runs, candidate_names(recipe, self.runs, plan.tokens, plan.set_facts, None))
+            folder = run_folder(self.runs, candidate_names(recipe, self.runs, plan.tokens, plan.set_facts))
         else:
             folder = folder_of(recipe, self.runs, plan.tokens, plan.set_facts)
         return replace(plan, recipe=recipe, folder=folder)
@@ -324,7 +324,7 @@ def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph
         raise BadInput(list(dict.fromkeys(problems)))
     _extrapolate_largest(nodes, across_sizes)
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
-        announce(follow_up, runs)
+        announce(follow_up, runs, [node.plans[0].recipe for node in nodes.values() if follow_up in node.follow_ups])
     first_plans = [node.plans[0] for node in nodes.values()]
     shared_code = keys_worth_sharing([plan for plan in first_plans if isinstance(plan, Plan)])
     return replace(graph, nodes=tuple(nodes.values()), shared_code=shared_code).extended()

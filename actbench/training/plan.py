@@ -140,6 +140,7 @@ def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
     check_installed(enabled_loggers(recipe.logging))
     check_activations(recipe)  # fail before the slow tokenisation
     check_zero_start(recipe)
+    check_copies(recipe)
     refusal = _refusal_of_new_run(recipe, runs)
 
     recipe, tokens, texts = prepare_with_parent(recipe, runs)
@@ -183,19 +184,18 @@ def _find_folder(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], refusal: BadInput | None
 ) -> Path:
     """Returns the run's folder, and logs why if it is not the expected one. Raises `refusal` unless the run exists."""
-    kept_code = compat.single_file_hashes(recipe) if refusal else None
-    folder = compat.folder_of(recipe, runs, tokens, set_facts, kept_code)
+    folder = compat.folder_of(recipe, runs, tokens, set_facts)
     if refusal:
         if not (folder / "run.json").exists():
             raise refusal
         log.warning(f"{folder.name} is used as it was trained, but would be refused as a new run: {refusal}")
-    names = compat.candidate_names(recipe, runs, tokens, set_facts, kept_code)
+    names = compat.candidate_names(recipe, runs, tokens, set_facts)
     for name in sorted(compat.with_wrong_mixture_weights(runs, names, tokens)):
         log.warning(f"{name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
     if folder.name not in names:
         log.info(f"{folder.name} is this run on the built-in corpus of other package versions")
     elif not folder.exists():
-        for unfinished in compat.on_other_texts(recipe, runs, tokens, set_facts, kept_code):
+        for unfinished in compat.on_other_texts(recipe, runs, tokens, set_facts):
             message = f"{unfinished.id} was started on another built-in corpus, so training restarts from scratch"
             log.warning(f"{message} ({how_to_restore(unfinished)})")
     return folder
@@ -214,13 +214,6 @@ def _refusal_of_new_run(recipe: Recipe, runs: Path) -> BadInput | None:
 
     Raises the error at once if no stored run can match the recipe.
     """
-    try:
-        check_copies(recipe)
-    except BadInput as refusal:
-        # A run that was stored after this check was introduced has passed it, so it used a different function.
-        if not compat.has_run_before_check_of_copies(runs, name_prefix(recipe)):
-            raise
-        return refusal
     try:
         if recipe.start is None:
             check_not_block(recipe.model)

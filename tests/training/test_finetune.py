@@ -178,6 +178,8 @@ def test_released_runs_are_found_and_new_ones_beside_them_do_not_clip_either(enc
 
     write_recipe(tmp_path, corpus_file)
     assert planned().count("warning: gradients are not clipped") == 1 and "clipped" not in planned(clip_norm=1.0)
+    write_recipe(tmp_path, corpus_file, name="another")
+    assert "clipped" not in planned(), "another model in the same folder gets today's default"
 
 
 def test_a_large_batch_is_split_and_has_the_same_gradient(encoder, tmp_path, monkeypatch):

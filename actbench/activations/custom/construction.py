@@ -29,7 +29,7 @@ def construct_custom(
 ) -> Activation:
     """Builds the activation with coefficients and buffers in at least fp32, since bf16 would lose small updates.
 
-    `model` is given only for a whole feed-forward block, which is then initialised with `model.seed`.
+    The constructor draws its random numbers from `model.seed`. Only a whole block uses the rest of `model`.
     """
     activation, _ = construct_as_written(cls, options, width, model)
     widen(activation)

@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.constructor import suitable_width
+from actbench.activations.arguments import is_block
+from actbench.activations.constructor import construct, suitable_width
 from actbench.activations.context import on_cpu, widen
 from actbench.activations.custom.construction import construct_as_written
 from actbench.activations.custom.execution import Execution, copy_folder, execute, watching_reads
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 
 TAG = "+"  # in a `code_hash`, separates the source hash from tags for anything else that affects the results
 FP32 = "fp32"
+SEEDED = "seeded"  # a random initialisation follows the run's seed; without the tag, it was the same in all runs
 CORRECTED, RESIZED = "corrected", "resized"  # see legacy/corrected.py
 
 
@@ -92,7 +94,7 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
 
 def is_updated(name: str, recorded: str) -> bool:
     """Whether a plug-in, or the installed code that a run's copy imports, has changed since this `code_hash`."""
-    hashes = {part for part in recorded.split(TAG) if part not in ("", FP32, CORRECTED, RESIZED)}
+    hashes = {part for part in recorded.split(TAG) if part not in ("", FP32, SEEDED, CORRECTED, RESIZED)}
     if source_file(name):  # the first hash is that of the run's own source copy
         hashes.discard(recorded.partition(TAG)[0])
     if not hashes:
@@ -185,7 +187,10 @@ def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
 
 
 def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
-    """Builds and calls the activation. Returns the torch settings that it changes, plus DTYPE if it was upcast."""
+    """Builds and calls the activation. Returns the torch settings that it changes.
+
+    The result also has DTYPE if the activation was upcast, and SEEDED if its initialisation is random.
+    """
     changed: set[str] = set()
     with on_cpu(), contextlib.suppress(Exception):  # `option_problems` reports the error
         checked = validate_options(cls, options)
@@ -193,6 +198,8 @@ def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
         activation, changed = construct_as_written(cls, checked, width)
         if widen(activation):
             changed.add(DTYPE)
+        if not is_block(checked) and _states_differ(activation, construct(cls, checked, width, seed=1)):
+            changed.add(SEEDED)
         with isolated():
             for is_training in (True, False):
                 activation.train(is_training)
@@ -200,9 +207,15 @@ def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
     return changed
 
 
+def _states_differ(first: Activation, second: Activation) -> bool:
+    pairs = zip([*first.parameters(), *first.buffers()], [*second.parameters(), *second.buffers()], strict=True)
+    return any(not a.nan_to_num().equal(b.nan_to_num().to(a.dtype)) for a, b in pairs)
+
+
 def _tags(changed: set[str]) -> list[str]:
-    """Returns the hash tags that distinguish fp32 runs from stored runs trained in the code's dtype or precision."""
-    return [FP32] if changed & {DTYPE, MATMUL_PRECISION} else []
+    """Returns the hash tags that tell new runs from stored runs with the code's own dtype or a fixed initialisation."""
+    applies = {FP32: bool(changed & {DTYPE, MATMUL_PRECISION}), SEEDED: SEEDED in changed}
+    return [tag for tag in applies if applies[tag]]
 
 
 def _places(execution: Execution, files: set[Path]) -> dict[str, Path]:

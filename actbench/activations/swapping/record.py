@@ -42,12 +42,12 @@ class SwapRecord(BaseModel):
     takes_value: bool = False  # gated, and not of the form f(gate) * value
     _saved_bytes: int = 0  # the size of the tensor that the record was read from
 
-    def build(self) -> Activation:
+    def build(self, seed: int = 0) -> Activation:
         """Returns a new activation on the CPU. Raises BadInput for an unknown name or invalid options."""
         if plain_name(self.name) != self.name:  # a plug-in's "PolyNorm" is not the built-in poly_norm
             raise BadInput(Problem(f"unknown activation '{self.name}'", hint="install the plug-in that provides it"))
         with fp32_by_default():
-            activation = create_with(self.name, {**self.options, **self.fitted}, self.width)
+            activation = create_with(self.name, {**self.options, **self.fitted}, self.width, seed)
         if activation.gated:
             activation = GateOf(activation)
         if self.scale != UNSCALED:

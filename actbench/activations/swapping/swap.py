@@ -12,11 +12,12 @@ from torch import Tensor, nn
 from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block
 from actbench.activations.base import UNSCALED, Activation, Scale
 from actbench.activations.constructor import is_gated
+from actbench.activations.context import keyed_seed
 from actbench.activations.distance import relative_error
 from actbench.activations.functions.rational import RAF
 from actbench.activations.notation import name_and_options
 from actbench.activations.options import expand_single, scale_from
-from actbench.activations.registry import get
+from actbench.activations.registry import get, is_built_in
 from actbench.activations.swapping.adapters import (
     active_adapter,
     check_can_hold_activations,
@@ -61,6 +62,7 @@ class Start:
     fit: bool
     from_scratch: bool
     scale: Scale
+    seed: int  # of a random initialisation
 
 
 @dataclass(frozen=True)
@@ -135,7 +137,7 @@ def swap(
     _check_types(model, text)
     name, options = name_and_options(text, options)
     scale = UNSCALED if matched_scale is None else scale_from(matched_scale)
-    start = Start(fit and not from_scratch, from_scratch, scale)
+    start = Start(fit and not from_scratch, from_scratch, scale, torch.initial_seed())
     _check_activation(name, options, start)
     if plain_blocks and (not from_scratch or is_gated(get(name), options)):
         hint = "leave it out" if from_scratch else "add from_scratch=True"
@@ -239,6 +241,8 @@ def _build(
         takes_value=takes_value(name, options, width),
     )
     activation = record.build().eval()
+    if start.from_scratch and not is_built_in(name):  # a random initialisation follows torch.manual_seed, like weights
+        activation.load_state_dict(record.build(keyed_seed(slot.name, start.seed)).state_dict())
     needs_channels = activation.whole_row or activation.differs_by_channel
     if needs_channels and slot.has_channels_first:
         message = f"'{name}' expects channels on the last axis, but {slot.name} is between convolutions"

@@ -40,7 +40,7 @@ GPT2_LR, GPT2_WIDTH = 1e-4, 768
 HIGHEST_GPT_LR = 1e-3  # of a GPT that was trained from scratch
 HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
 NOT_CLIPPED = (
-    "gradients are not clipped, as in this folder's earlier fine-tunings; to clip them, give "
+    "gradients are not clipped, as in this model's earlier fine-tuning runs; to clip them, give "
     "--set clip_norm=1, or in a study clip_norm: 1 under settings"
 )
 
@@ -125,7 +125,7 @@ def plan_finetuning(
     tasks = list(tasks)
     seeds = list(seeds)
     check_request(tasks, settings, model)
-    if turns_clipping_off(runs, settings):
+    if turns_clipping_off(runs, parent.recipe, settings):
         settings = settings.model_copy(update=UNCLIPPED)
     if "lr" not in settings.model_fields_set:
         settings = settings.model_copy(update={"lr": _default_lr(parent) or settings.lr})

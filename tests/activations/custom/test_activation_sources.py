@@ -12,13 +12,11 @@ import torch
 from actbench.activations import code_hash, create
 from actbench.activations.custom import source_hash
 from actbench.activations.custom.source_hash import definition_hash
-from actbench.config import load_recipe
 from actbench.evaluation.load import load, recipe_of
-from actbench.legacy.compat import recorded_code, single_file_hashes
+from actbench.legacy.compat import recorded_code
 from actbench.nn.build import activation_slots
 from actbench.store import Run, RunWriter
 from actbench.store.archive import export, import_archive
-from actbench.training import plan
 from support.commands import command
 from support.faults import flip_a_bit, refusal
 from support.pretraining import plan_run, train
@@ -195,29 +193,6 @@ def test_what_cannot_come_along_is_refused_before_training(code, cause, project,
     monkeypatch.setenv("K", "2")
     name = project({"act.py": code.replace("FOLDER", str(Path.cwd())), "two.json": "2", ".two.json": "2"})
     assert cause in refusal(plan_run, tiny_recipe("gpt"), f"model.activation.name={name}")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("value", ["float(os.environ['K'])", "json.load(open('FOLDER/two.json'))"])
-def test_a_run_of_a_refused_activation_is_found_only_if_it_is_older_than_the_check(
-    value, project, tiny_recipe, monkeypatch
-):
-    monkeypatch.setenv("K", "2")
-    name = project({"act.py": f"{HEAD}K = {value}{USES_K}".replace("FOLDER", str(Path.cwd())), "two.json": "2"})
-    arguments = tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1"
-    with monkeypatch.context() as unchecked:
-        unchecked.setattr(plan, "check_copies", lambda _: None)
-        hashes = single_file_hashes(load_recipe(arguments[0], arguments[1:]))
-        for module in ("training.plan", "legacy.compat", "training.pretrain"):
-            unchecked.setattr(f"actbench.{module}.code_hashes", lambda *_, **__: hashes)
-        train(*arguments, runs="newer")
-        unchecked.setattr("actbench.store.writer.__version__", "0.1.0")
-        stored = train(*arguments)
-    assert "this activation cannot be saved with a run" in refusal(plan_run, *arguments, runs="newer")
-    said = []
-    assert plan_run(*arguments, say=said.append).folder == stored.folder
-    assert any("is used as it was trained" in line for line in said)
-    assert "this activation cannot be saved with a run" in refusal(plan_run, *arguments, "budget.steps=2")
 
 
 @pytest.mark.parametrize(

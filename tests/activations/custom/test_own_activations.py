@@ -2,21 +2,25 @@
 
 import pytest
 import torch
+from torch import nn
 from torch.nn import functional as F
 
+import actbench
 from actbench.activations import Activation, code_hash, create, get, option_problems, registry
 from actbench.activations.cost import flops_per_element
 from actbench.activations.custom.check import check
 from actbench.activations.custom.source_hash import definition_hash
 from actbench.config import load_recipe
+from actbench.evaluation.load import load, recipe_of
 from actbench.legacy.compat import names_by_identity, run_folder
 from actbench.messages import sent_to
+from actbench.nn.build import activation_slots, build, trained_and_untrained
 from actbench.nn.width import widths
 from actbench.training.activation_checks import check_activations
 from actbench.training.pretrain import pretrain
 from support.activation_values import EAGER_CHECKS
 from support.faults import refusal
-from support.pretraining import plan_run
+from support.pretraining import plan_run, train
 
 PLAIN = """\
 import dataclasses
@@ -295,13 +299,51 @@ def test_a_random_constant_is_the_same_in_every_process(write):
     assert create("plain.py:shifted")(torch.zeros(1)) == create("again.py:shifted")(torch.zeros(1))
 
 
-def test_random_initialisation_is_the_same_for_every_seed_and_leaves_the_generator_alone():
+def test_create_neither_reads_nor_advances_the_global_generator():
     torch.manual_seed(1)
     first = create("plain.py:ForImages", width=6)
     state = torch.manual_seed(2).get_state()
     second = create("plain.py:ForImages", width=6)
     assert torch.equal(torch.get_rng_state(), state)
     assert torch.equal(first(torch.ones(6)), second.p.flatten()) and first.p.unique().numel() == 6
+
+
+@pytest.mark.parametrize(
+    ("overrides", "n_sites"),
+    [([], 2), (["model.d_ff=null", "model.moe={experts: 2, top_k: 1, d_expert: 8, activation_sharing: expert}"], 4)],
+)
+def test_a_random_initialisation_differs_by_site_and_follows_the_seed(tiny_recipe, overrides, n_sites):
+    recipe = load_recipe(tiny_recipe("gpt"), ["model.activation.name=plain.py:ForImages", *overrides])
+
+    def first_values(seed):
+        sites = activation_slots(build(recipe.model, 50, 8, seed))
+        return [activation.p.flatten()[0].item() for activation in sites.values()]
+
+    assert first_values(1) == first_values(1)
+    assert len({*first_values(1), *first_values(2)}) == 2 * n_sites
+
+
+def test_a_random_initialisation_after_a_swap_follows_the_global_seed():
+    def first_values(seed):
+        torch.manual_seed(seed)
+        model = nn.Sequential(*(nn.Sequential(nn.Linear(4, 8), nn.GELU(), nn.Linear(8, 4)) for _ in range(2)))
+        actbench.swap(model, "plain.py:ForImages", from_scratch=True)
+        return [block[1].p.flatten()[0].item() for block in model]
+
+    assert first_values(1) == first_values(1)
+    assert len({*first_values(1), *first_values(2)}) == 4
+
+
+def test_only_a_random_initialisation_changes_the_name_of_a_run():
+    assert code_hash("plain.py:ForImages").endswith("+seeded") and "+" not in code_hash("plain.py:SoLU")
+
+
+@pytest.mark.slow
+def test_a_loaded_model_knows_the_random_initialisation_of_its_run(tiny_recipe):
+    run = train(tiny_recipe("gpt"), "model.activation.name=plain.py:ForImages", "seed=3", "budget.steps=1")
+    initial = activation_slots(build(recipe_of(run).model, 50, 8, seed=3))
+    for slot, (trained, untrained) in trained_and_untrained(load(run)).items():
+        assert torch.equal(untrained.p, initial[slot].p) and torch.allclose(trained.p, untrained.p, atol=0.1)
 
 
 def test_a_fixed_width_is_reported_with_what_to_change(tiny_recipe):
