@@ -51,19 +51,21 @@ def document_mask(documents: Tensor) -> Tensor:
     return torch.where(documents[:, :, None] == documents[:, None, :], 0.0, -torch.inf)[:, None]
 
 
-def recency_bias(n_heads: int, length: int, device: torch.device, n_copying: int = 0) -> Tensor:
-    """Returns a causal mask (1, H, T, T) that also lowers the scores of head h by 2^-h per token of distance.
+def recency_slopes(n_heads: int, n_copying: int) -> Tensor:
+    """Returns how much each head's scores fall per token of distance, (H,): 2^-h for head h.
 
     This is ALiBi (Press et al. 2022, arXiv 2108.12409) with steeper slopes. Without it, the step at which a small model
     learns to attend to nearby tokens is a matter of luck, which causes much of the noise between paired runs. The last
     `n_copying` heads get no bias.
     """
-    positions = torch.arange(length, device=device)
+    return torch.tensor([0.5**head for head in range(n_heads - n_copying)] + [0.0] * n_copying)
+
+
+def recency_bias(slopes: Tensor, length: int) -> Tensor:
+    """Returns a causal mask (1, H, T, T) that also lowers each head's scores by its slope per token of distance."""
+    positions = torch.arange(length, device=slopes.device)
     distance = positions[:, None] - positions  # (T, T), from query back to key
-    slopes = 0.5 ** torch.arange(n_heads - n_copying, device=device)
-    if n_copying:
-        slopes = F.pad(slopes, (0, n_copying))
-    bias = -slopes.view(1, -1, 1, 1) * distance
+    bias = -slopes.float().view(1, -1, 1, 1) * distance
     return bias.masked_fill(distance < 0, -torch.inf)
 
 
@@ -77,6 +79,8 @@ class Attention(nn.Module):
     nor that bias (see copying_heads.py).
     """
 
+    slopes: Tensor
+
     def __init__(self, config: BertSection | GptSection, rotary: Rotary | None, *, bias: bool):
         super().__init__()
         n_kv_heads = config.n_kv_heads if config.family == "gpt" else None
@@ -84,6 +88,8 @@ class Attention(nn.Module):
         self.causal = config.family == "gpt"
         self.has_recency_bias = config.family == "gpt" and config.recency_bias
         self.n_copying = config.copying_heads if config.family == "gpt" else 0
+        if self.has_recency_bias:  # a buffer, because compiled code would recompute the powers in its innermost loop
+            self.register_buffer("slopes", recency_slopes(config.n_heads, self.n_copying), persistent=False)
         self.n_heads, self.d_head = config.n_heads, config.d_model // config.n_heads
         self.queries_per_key = config.n_heads // (n_kv_heads or config.n_heads)
         D, K = config.d_model, config.d_model // self.queries_per_key
@@ -165,7 +171,7 @@ class Attention(nn.Module):
             return None if attention_mask is None else padding_mask(attention_mask)
         length = k.shape[2]
         if self.has_recency_bias:
-            mask = recency_bias(self.n_heads, length, k.device, self.n_copying)
+            mask = recency_bias(self.slopes, length)
         else:
             mask = causal_mask(length, k.device)
         return mask if documents is None else mask + document_mask(documents)
