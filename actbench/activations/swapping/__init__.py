@@ -19,5 +19,6 @@ that the activation's output reaches the down projection unchanged.
 
 value.py supports gated activations that are not of the form f(gate) * value.
 
-Three modules matter after the swap: recomputing.py for the backward pass, adapters.py for peft, sharding.py for FSDP2.
+After the swap, recomputing.py serves the backward pass, adapters.py serves peft, and sharding.py serves FSDP2.
+read_only.py rejects writes to the coefficients.
 """

@@ -4,14 +4,19 @@ If `basis` is a whitening matrix, any optimiser takes its steps in whitened coor
 """
 
 import functools
+import sys
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any, Self
 
 import torch
 from torch import Tensor, nn
 
 from actbench.activations.base import LOW_PRECISION
+from actbench.activations.custom.isolation import is_installed
+from actbench.activations.swapping.read_only import NOT_WRITABLE, ReadOnly
 from actbench.activations.swapping.sharding import Host, in_dtype_of_group
+from actbench.errors import BadInput
 
 # Placeholder in the buffer that keeps a coefficient's name, so that loading a dict made from `named_buffers` is not
 # mistaken for an edit. NaN would fail a user's checks for finite buffers. The value is exact in fp16 and bf16.
@@ -28,6 +33,7 @@ class Coordinates(nn.Module):
     origin: Tensor
     basis: Tensor | None
     host: Host | None = None  # set from the swap until FSDP shards the offset
+    is_in_call = False  # the activation's own code gets plain tensors, which are faster than `ReadOnly` ones
 
     def __init__(self, parameters: Mapping[str, Tensor], basis: Tensor | None):
         super().__init__()
@@ -100,22 +106,51 @@ def add_coordinates(activation: nn.Module, basis: Tensor | None) -> None:
         owner.__class__ = _with_coefficient(cls, name)
     activation.swap_coordinates = coordinates
     _link(activation)
-    activation.register_forward_pre_hook(_link)
+    activation.register_forward_pre_hook(_before_call)
+    activation.register_forward_hook(_after_call)
+
+
+class _Coefficient(property):
+    """An attribute whose value is computed from the coordinates."""
 
 
 @functools.cache  # blocks share a compiled graph only if their modules have the same classes
-def _with_coefficient(cls: type, name: str) -> type:
-    coefficient = property(lambda owner: owner.swap_source()[name])
-    return type(cls.__name__, (cls,), {name.rpartition(".")[2]: coefficient})
+def _with_coefficient(cls: Any, name: str) -> type:
+    attribute = name.rpartition(".")[2]
+
+    def coefficient(owner: Any) -> Tensor:
+        source = owner.swap_source  # during recomputation, a function that returns the saved coefficients
+        value: Tensor = source()[name]
+        if torch.compiler.is_compiling() or not isinstance(source, Coordinates) or source.is_in_call:
+            return value
+        return value.as_subclass(ReadOnly)
+
+    def set_attribute(owner: Any, key: str, value: Any) -> None:
+        # Libraries assign the placeholder buffer when they load or replicate a model, which does no harm.
+        is_coefficient = isinstance(getattr(type(owner), key, None), _Coefficient)
+        if is_coefficient and not is_installed(Path(sys._getframe(1).f_code.co_filename).resolve()):
+            raise BadInput(NOT_WRITABLE)
+        cls.__setattr__(owner, key, value)
+
+    return type(cls.__name__, (cls,), {attribute: _Coefficient(coefficient), "__setattr__": set_attribute})
 
 
-def _link(activation: Any, *_: Any) -> None:
+def _before_call(activation: Any, *_: Any) -> None:
+    if not torch.compiler.is_compiling():
+        _link(activation)
+        activation.swap_coordinates.is_in_call = True
+
+
+def _after_call(activation: Any, *_: Any) -> None:
+    if not torch.compiler.is_compiling():
+        activation.swap_coordinates.is_in_call = False
+
+
+def _link(activation: Any) -> None:
     """Gives each module that has coefficients a reference to the coordinates, without registering a submodule.
 
     This is repeated before every call, because a DataParallel replica starts with the original's references.
     """
-    if torch.compiler.is_compiling():
-        return
     for name in activation.swap_coordinates.shapes:
         owner = activation.get_submodule(name.rpartition(".")[0])
         vars(owner)["swap_source"] = activation.swap_coordinates
