@@ -8,6 +8,7 @@ from actbench.verdict.names import TIMES, TRAINING_LOSSES, TRAINING_TIMES, first
 from actbench.verdict.runs import Entry, LoggedRun
 
 TIMED_STEPS = 1000  # if no total time is logged, it is estimated from the median time of this many last steps
+RESUMED = 0.95  # a run was resumed if its reported time and speed account for less than this share of its steps
 
 
 class Log:
@@ -105,6 +106,9 @@ class Log:
         run.has_traceback |= entry.is_crash
         if total := first_of(TRAINING_TIMES, numbers):
             run.seconds = self.seconds = numbers[total]
+            # After resuming, the Trainer reports the time and the speed of the last part only.
+            if numbers[total] * numbers.get("train_steps_per_second", math.inf) < RESUMED * (self.step or 0):
+                run.seconds = self.seconds = None
         if entry.is_stop or "train_runtime" in numbers:
             run.is_finished, self.stopped_at = True, (self.step, self.epoch)
         if run.step is not None and 0 < numbers.get("max_steps", 0) < math.inf:

@@ -143,15 +143,20 @@ def _screen_values(runs: Sequence[LoggedRun]) -> None:
 
 
 def _screen_seeds(runs: Sequence[LoggedRun], is_table: bool) -> None:
-    """Handles duplicate seeds. In a folder they are repeated runs, but in a table usually another setting.
+    """Handles duplicate seeds, which usually stand for another setting, such as the learning rate or the model size.
 
-    The setting is typically the learning rate or the model size, so such rows are excluded.
+    A table's rows are excluded, and logs raise BadInput. If all runs have the same seed, they count as one run.
     """
     n_with_seed = Counter(run.seed for run in runs)
     for run in runs:
         if run.seed is None or n_with_seed[run.seed] == 1:
             continue
-        if is_table and len(n_with_seed) > 1:
+        if len(n_with_seed) == 1:
+            run.cautions.append(f"shares seed {run.seed} with another run, and their mean counts as one run")
+        elif is_table:
             run.fault = "several rows have its variant and seed (distinguish them, as in --by activation,lr)"
         else:
-            run.cautions.append(f"shares seed {run.seed} with another run, and their mean counts as one run")
+            other = next(each for each in runs if each.seed == run.seed and each is not run)
+            message = f"has the same variant and seed as {other.source}, so the two may differ in another setting"
+            hint = "give a separate folder for each setting, or move one of the two runs away"
+            raise BadInput(Problem(message, run.source, hint=hint))

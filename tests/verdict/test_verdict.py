@@ -139,19 +139,34 @@ def test_a_run_that_would_distort_the_mean_is_left_out_and_named(text, reason):
     [
         ("seed2.txt", log(7.5), "either may", 7.5),
         ("seed2.txt", log(3.3) + "step:2000 val_loss:3.4\n", "the last counts", 3.4),
-        ("seed2-again.txt", log(3.2746), "their mean counts as one", 3.2745),
         ("seed2.txt", "step:1900/2000 val_loss:3.3\nstopping_early: time is up\n", "the budgets are unequal", 3.3),
         ("seed2.txt", "step 0 val_loss 9.25\nstep 2000 val_loss 3.25", "at step 2,000", 3.25),
         ("seed2.txt", log(3.3, NANOGPT) + "iter 2100: loss 3.1\n", "trained on to step 2,100", 3.3),
         ("seed2.txt", log(3.2812), "has the same numbers", 3.2812),
     ],
-    ids=range(7),
+    ids=range(6),
 )
 def test_a_doubtful_run_counts_with_a_note(name, text, note, loss):
     write_examples(HERE)
     Path("logs/mine", name).write_text(text)
     assert verdict()[1]["loss"] == pytest.approx((sum(LOSSES["mine"][:2]) + loss) / 3)
     assert note in command("verdict", *FOLDERS).stdout
+
+
+def test_logs_of_two_settings_in_one_folder_are_not_averaged():
+    write_examples(HERE)
+    Path("logs/mine/higher-lr").mkdir()
+    Path("logs/mine/higher-lr/seed2.txt").write_text(log(3.4))
+    result = command("verdict", *FOLDERS, check=2)
+    assert "has the same variant and seed as" in " ".join(result.stderr.split())
+
+
+@pytest.mark.parametrize(("steps_per_second", "has_time"), [(20, True), (2, False)])
+def test_the_time_of_a_resumed_runs_last_part_is_not_its_training_time(steps_per_second, has_time):
+    write_examples(HERE)
+    for path in Path("logs").glob("*/*.txt"):
+        path.write_text(f"{path.read_text()}train_runtime: 100 train_steps_per_second: {steps_per_second}\n")
+    assert (verdict()[1]["time_ratio"] is not None) == has_time
 
 
 def test_a_variant_whose_runs_all_break_off_gets_no_verdict():
