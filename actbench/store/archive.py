@@ -34,6 +34,7 @@ SUMS = "SHA256SUMS"
 MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
 TAR_MAGIC = slice(257, 262)  # the bytes of a tar file that say "ustar"
 WEIGHTS = "model.safetensors"
+PREDICTIONS = "predictions.json"  # the answers to questions, which quote the task's texts
 STUDY_RECORD = "study.json"  # marks a study's folder, and lists its `runs`
 DECOMPRESSION_ERRORS = (gzip.BadGzipFile, zlib.error, lzma.LZMAError)
 NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
@@ -73,7 +74,8 @@ def export(
 
     With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Unless
     `keep_paths` is set, the user's folders are removed from all paths, which become relative to `here` or the working
-    directory. If `studies` has files, failed runs are exported too, because a failed run can rule out a verdict.
+    directory, and predicted answers are omitted. If `studies` has files, failed runs are exported too, because a failed
+    run can rule out a verdict.
 
     Raises BadInput for an unfinished run, and RunFailed for a run whose files do not match its manifest.
     """
@@ -87,10 +89,9 @@ def export(
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})") for run in unfinished)
     files: dict[str, Path | bytes] = {}
     left_out: list[str] = []
+    unwanted = {name for name, is_wanted in ((WEIGHTS, weights), (PREDICTIONS, keep_paths)) if not is_wanted}
     for run in runs:
-        without = sorted(run.left_out)
-        if not weights and WEIGHTS in run.file_hashes:
-            without = sorted({*without, WEIGHTS})
+        without = sorted({*run.left_out, *(unwanted & run.file_hashes.keys())})
         files |= _files(run, without, checkpoints)
         if not keep_paths:
             files |= {f"{run.id}/{name}": content for name, content in public_records(run, here or Path.cwd()).items()}

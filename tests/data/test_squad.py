@@ -11,6 +11,7 @@ from actbench.config import SquadSettings
 from actbench.data.tasks.base import Answer, Question, digest
 from actbench.data.tasks.squad import load_squad, read_questions
 from actbench.evaluation.metrics import squad_v1, squad_v2
+from actbench.store.archive import export
 from actbench.study.follow_ups import SquadFollowUp, plan_follow_up
 from support.faults import refusal
 from support.paths import real_data
@@ -120,6 +121,8 @@ def test_it_learns_to_answer_and_the_scores_are_those_of_the_prediction_file(enc
     scores, predictions = run.summary["scores"]["dev"], json.loads(run.file("predictions.json").read_text())
     assert scores == score(data.evaluation["dev"], predictions) and min(scores.values()) > 0.7
     assert run.summary["headline"] == {"metric": "f1", "value": scores["f1"]}
+    assert export([run], tmp_path / "shared.tar")["left_out"] == [f"{run.id}/predictions.json"], "they quote the texts"
+    assert export([run], tmp_path / "backup.tar", keep_paths=True)["left_out"] == []
 
 
 def test_the_threshold_for_no_answer_is_that_of_the_best_epoch_on_the_selection_set(encoder, tmp_path, monkeypatch):
