@@ -74,6 +74,8 @@ def _defect(run: Run, label: str, quantity: Quantity) -> str:
         return f"on {run.task}, a run of {label} predicts the same answer for every example"
     if (share := run.summary.get("trained_share") or 0) > TOLERATED_SHARE:
         return f"a run of {label} was trained on {share:.0%} of the evaluation corpus"
+    if (n_trained := run.info["data"].get("trained_rows")) and n_trained > TOLERATED_SHARE * run.summary["examples"]:
+        return f"a run of {label} was fine-tuned on {n_trained / run.summary['examples']:.0%} of the test examples"
     if faults := corrected_faults(run):
         return f"an earlier version of actbench trained {label} with {faults[0]}, so it must be trained again"
     return ""

@@ -9,10 +9,11 @@ import torch
 import transformers
 import yaml
 
+from actbench.analysis.from_runs import _defect
 from actbench.config.table import TableSection
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tasks.table import labels_of, load_table, own_table_in, table_name
-from actbench.store import Run
+from actbench.store import Run, list_runs
 from actbench.training.hf.export_model import export_model
 from support.commands import command
 from support.faults import refusal
@@ -208,6 +209,8 @@ def test_predictions_tests_and_exports_keep_the_labels(bert, tmp_path, labels):
     tested = command("eval", "transfer", run.folder, "--task", "table", "--data", table, "--runs", runs, "--json")
     assert json.loads(tested.stdout)["results"][0]["headline"]["value"] > 0.9
     assert json.loads(tested.stdout)["results"][0]["trained_rows"] == result["train_examples"] == 36
+    (test_run,) = (each for each in list_runs(runs) if each.measure == "transfer")
+    assert _defect(test_run, "raf", "score") == "a run of raf was fine-tuned on 60% of the test examples"
 
     texts = [f"{word} 3" for word in WORDS.values()]
     (tmp_path / "new.csv").write_text("\n".join(["note", *texts]))
