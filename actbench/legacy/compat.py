@@ -32,6 +32,7 @@ from actbench.config.placement import path_in_run, placement, short_name, user_f
 from actbench.config.schema import CheckpointSection
 from actbench.errors import BadInput
 from actbench.store import Run, RunWriter
+from actbench.store.installed_code import check_same_function
 from actbench.store.run import subfolders
 from actbench.training.identity import CodeHashes, Identity, code_hashes, name_prefix, pretraining_identity, run_name
 from actbench.training.lineage import first_sequence, sequences_read
@@ -45,7 +46,8 @@ def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[
     """Returns the folder of the recipe's run on these tokens.
 
     The built-in corpus depends on the packages that were installed when a machine first used it. If there is no exact
-    match, a finished run that differs only in its version of that corpus is therefore accepted.
+    match, a finished run that differs only in its version of that corpus is therefore accepted. Raises
+    BadInput if the stored run was trained with another function, which its name does not show.
     """
     names = candidate_names(recipe, runs, tokens, set_facts)
     wrong = with_wrong_mixture_weights(runs, names, tokens)
@@ -53,7 +55,10 @@ def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[
     if not folder.exists():
         for run in on_other_texts(recipe, runs, tokens, set_facts):
             if run.status == "finished":
-                return run.folder
+                folder = run.folder
+                break
+    if (folder / "run.json").exists() and code_hashes(recipe):
+        check_same_function(Run(folder), recipe)
     return folder
 
 

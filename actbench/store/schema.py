@@ -190,6 +190,7 @@ class Description(TypedDict):
     kind: Kind
     recipe: RecipeRecord
     code: NotRequired[dict[str, str]]  # the hash of a user's activation, by activation site
+    fingerprints: NotRequired[dict[str, list[Number]]]  # by activation site; see activations/custom/fingerprint.py
     data: DataRecord
     model: ModelSize
     hardware: HardwareRecord

@@ -19,7 +19,8 @@ from actbench.messages import log
 from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
-from actbench.store.schema import DataRecord, HardwareRecord, ModelSize, Origin, RecipeRecord
+from actbench.store.installed_code import fingerprints
+from actbench.store.schema import DataRecord, Description, HardwareRecord, ModelSize, Origin, RecipeRecord
 from actbench.training.activation_checks import check_activations, check_copies, check_not_block
 from actbench.training.identity import code_hashes, name_prefix
 from actbench.training.lineage import first_sequence, sequences_read
@@ -238,7 +239,10 @@ def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: 
     recorded = cast(RecipeRecord, as_recorded(recipe).model_dump(mode="json"))
     code = code_hashes(recipe)
     machine = environment()
-    writer.describe({"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine})
+    description: Description = {"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine}
+    if of_activations := fingerprints(recipe):
+        description["fingerprints"] = of_activations
+    writer.describe(description)
 
 
 def _compiled_if_it_pays(recipe: Recipe, hardware: Hardware, folder: Path, shares_code: bool) -> Hardware:

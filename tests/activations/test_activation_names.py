@@ -8,6 +8,7 @@ import torch
 from torch import nn
 
 from actbench.activations import code_hash, create
+from actbench.activations.custom.fingerprint import _cached_fingerprint
 from actbench.analysis.curves import slot_curves
 from actbench.config.placement import find_copy, short_name
 from actbench.evaluation.load import load
@@ -88,6 +89,24 @@ def test_a_run_opens_with_changed_installed_code_only_once_that_is_accepted(pack
     assert slot_curves(run) and load(run)
     package.write_text("def double(x):\n    return 3 * x\n")
     assert "has changed since" in refusal(slot_curves, run)
+
+
+@pytest.mark.slow
+def test_a_run_is_neither_reused_nor_loaded_after_a_package_has_changed_its_function(package, tiny_recipe, write):
+    def install(code):
+        package.write_text(f"def double(x):\n    return {code}\n")
+        sys.modules.pop("theirs", None)
+        _cached_fingerprint.cache_clear()  # as in a new process
+
+    write("def mine(x):\n    import theirs\n    return theirs.double(x).relu()\n", "mine.py")
+    arguments = tiny_recipe("gpt"), "model.activation.name=mine.py:mine", "budget.steps=1"
+    run = train(*arguments)
+    install("x + x")
+    assert train(*arguments).id == run.id and load(run)
+    install("2.1 * x  # a longer file")
+    assert "computes other values than when" in refusal(load, run) == refusal(train, *arguments)
+    command("runs", "trust", "--updated-code", run.folder)
+    assert load(run)
 
 
 @pytest.mark.parametrize("name", ["nn.SELU", "F.selu"])

@@ -9,4 +9,5 @@ With that copy, the run can be opened later without the original file. The modul
     check.py         thorough checks for `activations check` and `try`, with test inputs from check_subject.py
     sources.py       lists the files to copy into a run; source_hash.py hashes them for the run's name
     rehearsal.py     verifies that the copied files compute the same results as the originals
+    fingerprint.py   summarises what the function computes, so that a changed package is noticed
 """

@@ -69,6 +69,11 @@ def behave_alike(cls: type[Activation], option_sets: list[dict[str, Any]], width
     return True
 
 
+def example_outputs(cls: type[Activation], options: Mapping[str, Any], width: int) -> Tensor:
+    """Returns the activation's outputs on fixed inputs, with a row for each of the `SCALES`."""
+    return _behaviour(cls, options, width, shift=0.1)["its output in evaluation"]
+
+
 def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], width: int) -> dict[str, Tensor]:
     """Returns the `_behaviour` of the source copy. Raises BadInput if the copy fails or uses a file outside it."""
     with tempfile.TemporaryDirectory() as temporary:

@@ -167,6 +167,7 @@ class Finetuning(Loop):
                 "parent": parent.id,
                 "recipe": parent.info["recipe"],
                 "code": parent.info["code"],
+                "fingerprints": parent.info.get("fingerprints", {}),
                 "model": parent.info["model"],
                 "encoder": {"vocabulary_size": encoder.tokens.num_embeddings, "length": encoder.length},
                 "task": task_record(plan.data.task),
