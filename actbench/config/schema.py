@@ -275,7 +275,8 @@ class Recipe(Section):
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
         if self.batch.echo and self.batch.separate_documents:
-            raise ValueError("batch.echo copies across documents, which batch.separate_documents hides: switch one off")
+            conflict = "batch.echo copies across documents, but batch.separate_documents blocks attention between them"
+            raise ValueError(f"{conflict}: switch one off")
         if self.finetuning.center_scores and self.model.family != "bert":
             raise ValueError("finetuning.center_scores needs a BERT: a GPT's classifier has no bias")
         if self.finetuning_length > self.context_length and not self.model.rotary:
@@ -351,8 +352,8 @@ class Recipe(Section):
     def identity(self) -> dict[str, Any]:
         """Returns everything that decides the run's result, as JSON data.
 
-        Defaults are left out, so that keys added by later versions do not change identities. So are paths: hashes of
-        the data, the tokenizer and the activation's code replace them. Activations and their optimiser settings are
-        listed per slot, however the recipe writes them.
+        Defaults are left out, so that keys added by later versions do not change identities. Paths are left out too:
+        hashes of the data, the tokenizer and the activation's code replace them. Activations and their optimiser
+        settings are listed per layer, however the recipe writes them.
         """
         return recipe_identity(self)

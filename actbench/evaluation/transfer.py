@@ -54,7 +54,7 @@ def _read_table(run: Run, file: Path) -> tuple[Sequence[Any], Mapping[str, objec
     check_keeps_weights(run)
     if not _was_tuned_on_table(run):
         message = f"{run.id} was fine-tuned on {task_of(run).name}, not a table of your own"
-        raise BadInput(Problem(message, hint="a run of actbench finetune table"))
+        raise BadInput(Problem(message, hint="give a run made by `actbench finetune table`"))
     return read_labelled(file, task_of(run), run.info["data"])
 
 
@@ -74,10 +74,10 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     if learned.labels:
         mismatch += f" ({', '.join(learned.labels)})"
     if test in QUESTIONS and learned.kind != "spans":
-        raise BadInput(Problem(f"{mismatch}; {test} tests question answering", hint="a run fine-tuned on squad"))
+        raise BadInput(Problem(f"{mismatch}; {test} tests question answering", hint="give a run fine-tuned on squad"))
     if test in INFERENCE and learned.labels != NLI:
         message = f"{mismatch}; {test} tests a task with the labels {', '.join(NLI)}"
-        raise BadInput(Problem(message, hint="a run fine-tuned on mnli"))
+        raise BadInput(Problem(message, hint="give a run fine-tuned on mnli"))
     if learned.name == "squad" and facts["without_answer"]:  # a model fine-tuned on SQuAD 1.1 always answers
         examples = [question for question in examples if question.answers]
         if not examples:
@@ -228,7 +228,7 @@ def _outputs(
 ) -> tuple[EncodedExamples, list[np.ndarray]]:
     """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
     settings = settings_of(run)
-    if _was_tuned_on_table(run) and run.summary.get("truncated", {}).get("train") == 0:  # no training example was cut
+    if _was_tuned_on_table(run) and run.summary.get("truncated", {}).get("train") == 0:  # it saw whole examples
         settings = settings.model_copy(update={"length": run.recipe.finetuning_length})
     encoded = encode_examples(run, settings, examples, cached=False)  # no other run would reuse the encoding
     warn_of_texts(name, run, examples, encoded)

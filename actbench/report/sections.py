@@ -292,7 +292,7 @@ class Contents:
                     yield self._draw(f"{name}{suffix}-{slug(model.name)}", about, caption, plot, detail=True)
 
     def _approximation(self, fitted: StoredFits | None) -> Iterator[Table | Picture]:
-        """Yields the slopes and errors of the fits of smooth functions, if there are any."""
+        """Yields the approximation errors of one-hidden-layer networks, and the errors' slopes against network size."""
         if fitted is None or not fitted.fits:
             return
         slopes, errors = approximation_tables(fitted.fits)

@@ -152,7 +152,7 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
     """Reads GLUE's task `name` from the folder `data` (one subfolder per task), or from the hub if `data` is None.
 
     Raises BadInput for an unknown task, a missing folder or file, a broken row (with its file and line) and a hub that
-    cannot be reached. QQP's few malformed rows are skipped and counted in the facts.
+    cannot be reached. QQP's few malformed rows are skipped and counted in the metadata.
     """
     if name not in TASKS:
         raise BadInput(Problem(f"GLUE has no task '{name}'", hint=nearest(name, list(TASKS))))
@@ -224,7 +224,7 @@ def check_one_folder_each(names: Sequence[str], data: Path) -> None:
 def _read(
     name: str, files: Sequence[Path], parse: Callable[[Row], T], tolerance: float = 0
 ) -> tuple[list[T], dict[str, Any]]:
-    """Parses the files' rows, and returns the results with facts on the files."""
+    """Parses the files' rows, and returns the results with the files' metadata."""
     parsed: list[T] = []
     skipped = 0
     for file in files:
@@ -249,7 +249,7 @@ def _example(name: str, row: Row) -> Example:
 
 @cache
 def _classes_of(name: str, *, numbered: bool) -> dict[str, float]:
-    """Returns the index of each class by its names in files, and with `numbered` also by its number on the hub."""
+    """Maps each class name used in files to the class's index. If `numbered`, also maps the hub's numeric labels."""
     layout = LAYOUTS[name]
     spellings: list[Sequence[str]] = [layout.classes, layout.labels]
     if numbered:
@@ -281,7 +281,7 @@ _NO_GOLD = ("-", "-1")  # the annotators of the pair did not agree
 
 
 def read_nli(file: Path) -> tuple[list[Example], dict[str, Any]]:
-    """Returns the pairs of a file of SNLI (Bowman et al. 2015) or MNLI, labels as indices into NLI, and facts on it.
+    """Returns the sentence pairs and metadata of an SNLI (Bowman et al. 2015) or MNLI file. Labels index `NLI`.
 
     Rows without a gold label are counted and left out, as in the SNLI paper. Raises BadInput, naming file and line,
     for a missing file, column or key and for a label that is none of the three.
