@@ -1,6 +1,7 @@
 """The classes that every activation derives from.
 
-Shapes: F is the activation's width, so it maps (..., F) to (..., F). G is the number of sets of coefficients.
+Shapes: F is the activation's width, so it maps (..., F) to (..., F). A *row* is one token's F features. G is the
+number of channel groups, each with its own set of learnable parameters (*coefficients*).
 """
 
 import warnings
@@ -17,7 +18,7 @@ from actbench.activations.plain_code import Code, NotWritten
 
 Sharing = Literal["layer", "channel"] | Annotated[int, Field(ge=1, le=65536)]
 LOW_PRECISION = (torch.bfloat16, torch.float16)
-PROBES = 8  # number of elements averaged to plot a row-wise function
+PROBES = 8  # a row-wise function is plotted as the mean of this many curves, each varying one element of a row
 BUILT_ON_META = (
     "this activation was constructed on the meta device, so to_empty leaves its coefficients uninitialised (NaN): "
     "load them, or build it with actbench.activations.create"
@@ -52,7 +53,7 @@ class Activation(nn.Module):
     surrogate_gradient: ClassVar[bool] = False  # True: the backward pass deliberately differs from the derivative
     weight_decay: ClassVar[float] = 0.0  # weight decay of the coefficients, unless a recipe overrides it
     lr_multiplier: ClassVar[float] = 1.0  # multiplies the learning rate of the coefficients; a recipe may override it
-    not_fitted: ClassVar[tuple[str, ...]] = ()  # coefficients that keep their initial values in a swap
+    not_fitted: ClassVar[tuple[str, ...]] = ()  # coefficients that `swap` does not fit to the old activation
     native_low_precision: ClassVar[bool] = False  # True: torch's kernel already computes in fp32 internally
     compute: Callable[..., Tensor]  # the function itself: (..., F) -> (..., F)
     block_width: int | None = None  # F, if the activation was built for a specific width

@@ -36,7 +36,7 @@ Values = dict[str, object]  # by the keys that a user may type
 
 @dataclass(frozen=True)
 class IndexRow:
-    """One row: all columns except the status, the results including any fine-tuning settings, and the recipe.
+    """One run's columns, results and recipe. The results include any fine-tuning settings; `columns` lacks the status.
 
     `stamp` changes when the run's files do.
     """

@@ -61,7 +61,7 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
         yield f"  initialised by its constructor: {_listed(kept)}"
 
     for rate in custom.switched_off:
-        yield f"  switched off: its dropout of {rate:g}; every block gets model.dropout={model.dropout:g}"
+        yield f"  its dropout of {rate:g} is switched off: all blocks use the recipe's model.dropout={model.dropout:g}"
     for rate in sorted(dropout_rates(custom.block).difference(custom.switched_off)):
         yield f"  left on, as its options ask: a dropout of {rate:g}, which the built-in block lacks"
     if biased_layers(custom.blueprint) and not custom.blueprint.model.bias:

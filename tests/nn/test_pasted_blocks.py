@@ -205,7 +205,7 @@ def test_what_was_understood_is_shown():
     assert describe_blocks(gpt_section(activation=block("Textbook"))) == [
         "Textbook is built as Textbook(d_model=32, d_ff=64, dropout=0.0)",
         "  re-initialised as in the built-in block: wi.weight (up), wo.weight (down)",
-        "  switched off: its dropout of 0.3; every block gets model.dropout=0",
+        "  its dropout of 0.3 is switched off: all blocks use the recipe's model.dropout=0",
         "  size: 4,096 parameters, +0.0% against the 4,096 of GELU's block",
     ]
 

@@ -1,4 +1,7 @@
-"""Whitening and separate gradient clipping for the coefficients of activations."""
+"""Whitening (a form of preconditioning) and separate gradient clipping for the coefficients of activations.
+
+A *slot* is an activation's site in the model, such as "layers.0" or "pooler".
+"""
 
 from collections.abc import Callable
 
@@ -59,7 +62,9 @@ def measure_whitening(
         groups[slot][WHITENING] = matrix
     refused = [slot for slot, matrix in matrices.items() if matrix is None]
     if refused:  # their learning rate is meant for whitened coefficients, and could ruin the model
-        reason = f"that needs at most {MAX_COEFFICIENTS} per layer or per channel, and finite gradients in eval mode"
+        reason = (
+            f"the limit is {MAX_COEFFICIENTS} coefficients per layer or channel, and their gradients must be finite"
+        )
         hint = "set optimizer.activation.whiten=false or, in fine-tuning, activation_whiten=false"
         raise BadInput(Problem(f"the coefficients of {format_slots(refused)} cannot be whitened: {reason}", hint=hint))
 

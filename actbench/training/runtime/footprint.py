@@ -20,11 +20,11 @@ LEAST_BYTES = {"adamw": 4 * WEIGHT_BYTES, "muon": 3 * WEIGHT_BYTES}
 BUCKET_BYTES = 4  # DDP copies the gradients into buckets, in which it averages them
 GATHERED_BLOCKS = 2  # FSDP holds the current block and the next one unsharded
 STORED_BYTES = 16  # per parameter on disk: the final weight, and the checkpoint's weight and two moments
-LOGIT_BYTES = 12  # the loss holds up to three copies of a chunk
-# For each attention score: a block keeps its probability, and with dropout a mask and a copy. While a block computes,
-# it also holds the scores before softmax and the hashes of dropout.
-KEPT_SCORE_BYTES, KEPT_DROPOUT_BYTES, PASSING_SCORE_BYTES = 6, 3, 24
-HEADROOM = 1.3  # for an activation that keeps more than GELU does
+LOGIT_BYTES = 12  # the loss processes the logits in chunks, and stores at most three fp32 copies of a chunk
+# For each attention score: a block saves its probability for the backward pass, and with dropout a mask and a copy.
+# Temporarily, it also holds the score before softmax, and the integer hashes from which the dropout mask is derived.
+SAVED_SCORE_BYTES, SAVED_DROPOUT_BYTES, TEMPORARY_SCORE_BYTES = 6, 3, 24
+HEADROOM = 1.3  # for an activation that saves more for the backward pass than GELU does
 MACHINE_SHARE = 0.75  # the rest is for the system
 PROCESS_BYTES = 1 << 30  # Python, torch and the compiler; on a GPU, its context and the allocator's slack
 
@@ -40,7 +40,7 @@ def memory_bytes(recipe: Recipe, precision: str, oom_splits: int = 1, device: st
     moe = getattr(model, "moe", None)
     inner_width = moe.top_k * (moe.d_expert + model.d_model) if moe else model.d_ff
     product_bytes = 2 if precision == "bf16" else 4
-    # For each token, a block keeps four rows in fp32 for its norms, and the inputs and outputs of its matrix products.
+    # For each token, a block saves four fp32 vectors for its norms, and the inputs and outputs of its matmuls.
     block_bytes = 16 * model.d_model + product_bytes * (8 * model.d_model + 2 * inner_width)
     if model.attention != "softmax":
         block_bytes += _kernel_bytes(recipe)
@@ -48,8 +48,8 @@ def memory_bytes(recipe: Recipe, precision: str, oom_splits: int = 1, device: st
     tokens = batch.sequences // batch.accumulate // recipe.hardware.processes // oom_splits * batch.length
     activations = HEADROOM * tokens * block_bytes * (kept_blocks + 1)  # one more for the backward pass
     if _keeps_scores(recipe, device):
-        score_bytes = KEPT_SCORE_BYTES + (KEPT_DROPOUT_BYTES if model.dropout else 0)
-        activations += tokens * batch.length * model.n_heads * (kept_blocks * score_bytes + PASSING_SCORE_BYTES)
+        score_bytes = SAVED_SCORE_BYTES + (SAVED_DROPOUT_BYTES if model.dropout else 0)
+        activations += tokens * batch.length * model.n_heads * (kept_blocks * score_bytes + TEMPORARY_SCORE_BYTES)
     logits = min(MAX_LOGITS, tokens * recipe.tokenizer.vocab_size)
     return PROCESS_BYTES + _bytes_per_parameter(recipe) * parameters(recipe) + LOGIT_BYTES * logits + activations
 
@@ -124,7 +124,7 @@ def check_model_fits(recipe: Recipe, hardware: Hardware, n_parameters: int) -> N
 
 
 def check_finetuning_fits(name: str, device: str, n_parameters: int, n_trained: int) -> None:
-    """Raises BadInput if the weights, and the gradients and AdamW's moments of the trained ones, do not fit."""
+    """Raises BadInput if memory cannot hold all weights, plus a gradient and AdamW's moments for each trainable one."""
     needed = WEIGHT_BYTES * (n_parameters - n_trained) + LEAST_BYTES["adamw"] * n_trained
     hint = "train fewer parameters with --tune head or bitfit, or choose a smaller model"
     _check_device_has(needed, device, f"fine-tuning {n_trained:,} parameters", name, hint)

@@ -20,8 +20,8 @@ class Stop:
     """Records the first signal as `number`. A second Ctrl-C exits immediately, leaving the last checkpoint intact.
 
     A Ctrl-C right after the first is a duplicate: a parent forwards what the terminal already sent. Repeated SIGTERMs
-    are ignored: Slurm sends several when it preempts a job, and a parent may resend one. With `repeats`, so are
-    repeated Ctrl-Cs: Ray cancels a task by sending them until it exits.
+    are ignored: Slurm sends several when it preempts a job, and a parent may resend one. With `repeats`, repeated
+    Ctrl-Cs are ignored too, because Ray cancels a task by sending them until the task exits.
     """
 
     repeats: ClassVar[bool] = False
