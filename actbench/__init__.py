@@ -131,15 +131,16 @@ def swap(
     - `activation`: the name of the new activation, such as "raf" or "mine.py:Act". Gated blocks also accept any
       function of a gate and a value.
     - `sample`: an example input for the model: a tensor, a tuple of positional arguments, or a dict of keyword
-      arguments. The model is run on it to record each activation's inputs. The trainable coefficients are whitened on
-      those inputs.
+      arguments. The model is run on it to record each activation's inputs. These inputs are used to whiten the new
+      activation's learnable coefficients: to reparametrise them so that a step in any direction changes the function
+      about equally.
     - `where`: selects the activations to replace by module name, such as "*.mlp.act", instead of by their position in a
       feed-forward block.
     - `fit`: initialises the coefficients so that the new function is as close as possible to the old function on the
       recorded inputs.
     - `from_scratch`: initialises the activation as in `actbench try`, without fitting or whitening.
     - `matched_scale`: with `from_scratch`, {"input": k, "output": c} rescales the activation f to c f(k x).
-    - `plain_blocks`: required to put a function of one input into an untrained model with gated blocks, such as LLaMA.
+    - `plain_blocks`: must be set if the activation takes one input and the model is untrained and gated, like LLaMA.
       True replaces the gated blocks with ungated blocks of the same size, as in `actbench try`. False keeps the gated
       blocks, and applies the function to the gate.
     - `options`: the activation's options. An initial value that you give here is kept, not fitted. Options can also be
@@ -178,13 +179,14 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust
 
     `saved` is a folder written by `save_pretrained`, a .safetensors file or a state dict. No other weights are loaded,
     with one exception: if `swap` replaced a gated block with an ungated block, that block is rebuilt with its saved
-    weights. Activations that belong to a peft adapter move from the base model to the adapter once peft has loaded it.
+    weights. Activations that belong to a peft adapter are installed in the base model at first, and move to the adapter
+    once peft has loaded the adapter.
 
     Raises BadInput in these cases:
 
     - `saved` contains no swapped activations.
     - `saved` is a folder whose weight matrices differ from those of `model`.
-    - An activation is named by its code, as in "mine.py:Act", and `trust_code` is not set.
+    - An activation's name refers to code that would be run, as in "mine.py:Act", and `trust_code` is not set.
     - `saved` is a folder, and the definition of such an activation has been edited since it was swapped in.
 
     After any error, the model is unchanged.

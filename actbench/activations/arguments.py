@@ -89,7 +89,7 @@ def in_layer(options: Mapping[str, Any], index: int) -> dict[str, Any]:
 
 
 def groups(options: Mapping[str, Any]) -> int:
-    """The number that must divide the width for the channels to split into the groups that `sharing` asks for."""
+    """Returns the number that the width must be a multiple of, so that the `sharing` groups have equal sizes."""
     sharings = [options.get("sharing")]
     inner_options = options.get("inner_options")
     if isinstance(inner_options, Mapping):

@@ -26,7 +26,7 @@ BUILT_ON_META = (
 
 
 class Scale(NamedTuple):
-    """The constants of c f(k x): k scales the input, or the gate of a gated function, and c the output."""
+    """The constants of c f(k x): k scales the input (the gate, in a gated function), and c scales the output."""
 
     input: float
     output: float
@@ -87,7 +87,7 @@ class Activation(nn.Module):
         return y if c == 1 else c * y
 
     def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
-        """Calls `compute`, or a built-in activation's faster `EagerForm`, which subclasses do not inherit."""
+        """Calls `compute`. Some built-in activations override this with a faster `EagerForm`, for their exact class."""
         return self.compute(*inputs)
 
     def _apply(self, fn: Callable[[Tensor], Tensor], recurse: bool = True) -> Self:
@@ -195,7 +195,7 @@ class ElementwiseActivation(Activation):
             raise ValueError(f"{self.sets} groups do not divide a width of {width}")
 
     def coefficient(self, start: float | Sequence[float]) -> nn.Parameter:
-        """Creates a parameter with every set initialised to `start`.
+        """Creates a parameter that holds one set of coefficients per channel group, each initialised to `start`.
 
         Its shape is () or (k,) if the whole layer shares one set of coefficients, and (G,) or (G, k) for G sets.
         """
@@ -235,7 +235,7 @@ def _fill(tensor: Any, values: Tensor) -> None:
 
 
 def set_inner(outer: Activation, inner: Activation) -> None:
-    """Makes `inner` a submodule of `outer`, which inherits its parameters' symbols and `whole_row`."""
+    """Makes `inner` a submodule of `outer`, and copies `whole_row` and the parameters' symbols from it to `outer`."""
     outer.inner = inner
     outer.whole_row = inner.whole_row  # type: ignore[misc]  # here it depends on an option
     symbols = {f"inner.{parameter}": symbol for parameter, symbol in inner.symbols.items()}

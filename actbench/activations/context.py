@@ -22,7 +22,7 @@ def seeded(seed: int = 0) -> Iterator[None]:
     import numpy as np
     import torch
 
-    seed %= 2**32  # NumPy takes no more
+    seed %= 2**32  # NumPy accepts only 32-bit seeds
     torch_state = torch.get_rng_state()
     python_state = random.getstate()
     numpy_state = np.random.get_state()

@@ -1,10 +1,14 @@
 """Counts an activation's arithmetic operations per element by tracing a forward pass.
 
-The convention: an addition, multiplication, division, comparison, selection, maximum, absolute value, exponential,
-logarithm, error function, hyperbolic tangent or root counts one per output element; a sum or mean, one per input
-element; an integer power, the multiplications of repeated squaring; a matrix product, two per multiply-add. Fused
-functions count as the sum of their parts, see FUSED. Copies, casts and reshapes are free, and so is anything that does
-not depend on the input, such as work on the few coefficients.
+Operations are counted as follows:
+
+- An addition, multiplication, division, comparison, selection, maximum, absolute value, exponential, logarithm, error
+  function, hyperbolic tangent or root counts as one operation per output element.
+- A sum or mean counts as one operation per input element.
+- An integer power counts as the multiplications needed to compute it by repeated squaring.
+- A matrix product counts as two operations per multiply-add.
+- A fused function counts as the sum of its parts; see FUSED.
+- Copies, casts and reshapes are free. Work that does not depend on the input, such as on the coefficients, is free too.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,8 +39,8 @@ CONSTRUCTORS = "empty_like full_like new_empty new_full new_ones new_tensor new_
 COSTS = {name: count for count, names in FUSED.items() for name in names.split()} | dict.fromkeys(FREE.split(), 0)
 
 # These counts must never change: with `ffn_width: matched_flops`, a stored model's width is derived from them at every
-# load. So formulas that have since been simplified keep their former counts through these extra operations, and a plain
-# function is charged 1 for the adapter's `atleast_2d`.
+# load. The extra operations below keep these activations at the counts that stored models were built with, although
+# their formulas need fewer. For the same reason, the `atleast_2d` in the wrapper of a plain function counts as 1.
 FORMER_EXTRA = {"raf": 2, "apl": 2, "xielu": 9}
 
 

@@ -72,7 +72,7 @@ class Description:
 
     @property
     def citation(self) -> str:
-        """The source up to its first year, as in "Shazeer 2020"."""
+        """The authors and year at the start of `source`, as in "Shazeer 2020"."""
         match = re.search(r"[^(]*?\b(?:19|20)\d\d\b", self.source)
         return match[0] if match else self.source
 

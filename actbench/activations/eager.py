@@ -40,7 +40,7 @@ class EagerForm(ABC):
     def __call__(self, x: Tensor, *coefficients: Tensor) -> Tensor:
         """Uses the hand-written passes where possible, and the formula otherwise."""
         if all(is_dense_cpu_tensor(tensor) and tensor.dtype == x.dtype for tensor in (x, *coefficients)):
-            with suppress(RuntimeError):  # torch.func rejects it even if it transforms none of the inputs
+            with suppress(RuntimeError):  # torch.func rejects this call, even on inputs that it does not transform
                 output: Tensor = _EagerFunction.apply(self, x, *coefficients)
                 return output
         return self.formula(x, *coefficients)

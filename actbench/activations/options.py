@@ -118,7 +118,7 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
 
 
 def _with_working_options(problems: list[Problem], name: str, options: Mapping[str, Any]) -> list[Problem]:
-    """Gives the last of a block's problems a hint with options that would fix them, if any are found."""
+    """Searches for options that would fix a block's problems, and attaches them to the last problem as a hint."""
     from actbench.activations.custom.blocks.hints import to_type
 
     completed = _completed_options(name, options)
@@ -258,7 +258,7 @@ def example(name: str, options: Mapping[str, Any], near: int) -> Activation:
 def inner_activation(
     name: str, options: Mapping[str, Any] | None = None, width: int | None = None, key: str = "inner"
 ) -> Activation:
-    """Builds the single-input activation that the option `key` of an outer activation names. Raises ValueError."""
+    """Builds the single-input activation named by an outer activation's option `key`. Raises ValueError."""
     refuse_import_path(name, key)
     try:
         inner = create_with(name, options or {}, width)

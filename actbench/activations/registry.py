@@ -28,8 +28,8 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound="type[Activation]")
 
 PACKAGE = "actbench.activations"  # also the group of entry points that plug-ins use: name = "module:Class"
-# Built-in activations that a user's or a plug-in's activation of the same name overrides, because stored runs may have
-# used that one.
+# A user or a plug-in may override these built-in activations with one of the same name, because stored runs may have
+# used such a custom activation under that name.
 OVERRIDABLE = {
     *("bilinear", "clamped_swiglu", "elu", "selu", "softplus"),
     *("bitnet_glu", "bounded_swiglu", "drelu", "motif_glu", "situ_glu", "sssglu", "topk_geglu"),
@@ -157,7 +157,7 @@ def is_import_path(name: str) -> bool:
 
 
 def by_file(name: str) -> str:
-    """Converts an import path into a user's own code to "file.py:MyAct". Any other name is returned unchanged."""
+    """Rewrites an import path as "file.py:MyAct" if it refers to a user's own code. Other names are unchanged."""
     import_path = split_import_path(name)
     if import_path and is_import_path(name) and (file := loading.module_file(import_path[0])):
         return f"{file}:{import_path[1]}"
@@ -170,7 +170,7 @@ def distribution(name: str) -> str | None:
 
 
 def clashes() -> dict[str, str]:
-    """Returns the plug-in activations that a built-in activation of the same name shadows, as {name: distribution}."""
+    """Returns {name: distribution} for each plug-in activation that is shadowed by a built-in one of the same name."""
     _load_built_in()
     return {name: _providers(name) for name in sorted(plugins().names) if name in _registered and is_built_in(name)}
 

@@ -31,13 +31,15 @@ SAMPLE = 1 << 14  # number of input values on which functions are measured
 DIGITS = 4  # significant digits of k and c, so that every machine gets the same constants
 NEGLIGIBLE = 0.02  # a function stays unscaled if k and c are both this close to 1
 INPUT_SCALES = [2 ** (half / 2) for half in range(-16, 17)]  # the search grid for k, from 1/256 to 256
-LARGE_INPUT_SCALE = 20  # a clamp that only a larger k reaches is probably a safeguard, not part of the shape
+# If the inputs reach a clamp only when k is above this value, the clamp is probably a safeguard, not part of the shape.
+LARGE_INPUT_SCALE = 20
 # Reducing k does not reduce f(0). If the outputs' mean makes up more than this fraction of their mean square, c would
-# match that constant instead of the part that varies, which would hurt the function. This happens with formulas that
-# were fitted to learned functions.
+# match that constant instead of the part that varies, which would put the function at a disadvantage. This happens with
+# formulas that were fitted to learned functions.
 MOSTLY_CONSTANT = 0.75
 BISECTIONS = 24
-# On inputs with a larger standard deviation, GELU is more nonlinear than ReLU, and most functions cannot match that.
+# The largest standard deviation of the inputs used to find k. Above it, GELU is more nonlinear than ReLU, and most
+# functions cannot match that.
 MAX_STD = 0.8
 PROPORTIONAL = 1e-6  # outputs count as proportional if a linear fit leaves less than this fraction of their variance
 EQUAL = 2e-3  # the largest relative difference at which two functions count as the same

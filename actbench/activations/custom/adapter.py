@@ -2,7 +2,7 @@
 
 The calling convention ("layout") is detected by calling the code on example inputs. The first matching rule wins:
 
-1. One input, if the output has the input's shape for (N, F), (1, N, F), (N, F, 1) or (N, F, 1, 1).
+1. One input, if an input of shape (N, F), (1, N, F), (N, F, 1) or (N, F, 1, 1) gives an output of the same shape.
 2. A gate and a value, if the output is linear in the value. Gate and value may be two arguments, the two halves of one
    argument, or its alternating features. Either may come first.
 3. A gate and a value, if changing a feature of either input mostly changes the same feature of the output. The first
@@ -184,7 +184,7 @@ def _wrap_module_class(original: type[Any], name: str, body: dict[str, Any]) -> 
 
 
 def _with_named_gate(cls: type[Any], inputs: list[inspect.Parameter]) -> type[Plain]:
-    """Swaps the inputs of a gate that is linear in neither input, if the second input is named like a gate."""
+    """Treats the second input as the gate if it is named like one, and the function is linear in neither input."""
     is_separate = cls.nonlinear_gate and cls.arguments is GATE_FIRST
     if is_separate and len(inputs) > 1 and _is_named(inputs[1], GATE_NAMES):
         cls.arguments = staticmethod(VALUE_FIRST)
@@ -401,7 +401,7 @@ def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
 
 
 def _open_gate(function: Callable[..., Tensor], inputs: Tensor | Sequence[Tensor]) -> None:
-    """Increases one feature of the gate and the value, each (N, F), in place if the function returns only zeros.
+    """If the function returns only zeros, increases one feature of both the gate and the value, each (N, F), in place.
 
     Some gates are non-zero only above a threshold, or only for the largest feature in a row.
     """

@@ -210,7 +210,7 @@ def _repeatable(subject: Subject) -> str:
 
 
 def _state(subject: Subject) -> str:
-    """After perturbing a module and calling it in training mode, its state dict still reproduces its output."""
+    """The state dict reproduces the module's output, even after the module is perturbed and called in training mode."""
     if has_unregistered_parameters(subject.make(), subject.width):
         raise Finding(UNREGISTERED)
     module = subject.make_fp64()
@@ -260,7 +260,7 @@ def _wrong_gradient(module: Activation, inputs: Sequence[Tensor]) -> str | None:
 
     output = compute()
     steps: dict[str, Any] = {}
-    if torch.equal(output, output.float().double()):  # fp32 inside, so rounding would dominate small steps
+    if torch.equal(output, output.float().double()):  # computed in fp32, so rounding would swamp small steps
         steps = {"eps": 1e-2, "atol": 1e-2, "rtol": 1e-2}
     for name, leaf in leaves_of(module, inputs).items():
         if not gradcheck(compute, leaf.requires_grad_(), raise_exception=False, **steps):
@@ -284,7 +284,7 @@ def _backward(subject: Subject) -> str:
 
 
 def _low_precision(subject: Subject, dtype: torch.dtype) -> str:
-    """For small and large low-precision inputs, the output is the rounded fp64 result wherever fp32 is finite."""
+    """For small and large inputs in `dtype`, the output matches fp64 up to rounding, wherever it is finite in fp32."""
     module = subject.make()
     exact = subject.make().double()
     worst = 0.0
@@ -326,7 +326,7 @@ def _range(subject: Subject) -> str:
 
 
 def _nan(subject: Subject) -> str:
-    """A nan input gives a nan output, and does not spread to other outputs (other rows, if `whole_row` is set)."""
+    """A nan input gives a nan output, and no other output becomes nan. With `whole_row`, it may spread in its row."""
     module = subject.make()
     for index in range(len(subject.inputs(1))):
         inputs = subject.inputs(3, subject.width)

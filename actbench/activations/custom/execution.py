@@ -1,6 +1,8 @@
 """Executes a user's file with the project modules that it imports, and records which files it reads.
 
-Each execution gets its own package in `sys.modules`, so that one process can hold two versions of a helper module.
+The *project* is the user's code around that file, as opposed to installed packages. A run's *source copy* is the copy
+of these files that is stored in the run's folder. Each execution gets its own package in `sys.modules`, so that one
+process can hold two versions of a helper module.
 """
 
 import contextlib
@@ -23,8 +25,8 @@ from actbench.legacy.module_paths import with_current_import
 USER_MODULE = "actbench_user_activation_"
 COPY = re.compile(r"activation-[0-9a-f]{8}")  # name of the source copy in a run: a .py file, or a folder
 SYSTEM = ("/dev/", "/proc/", "/sys/")
-# The most stack frames between user code and `open`, enough for pandas.read_csv. Deeper calls are usually libraries
-# reading their own caches.
+# An `open` call is attributed to user code if at most this many stack frames lie between them, which is enough for
+# pandas.read_csv. Deeper calls are usually libraries reading their own caches.
 MAX_DEPTH = 8
 
 
@@ -117,7 +119,7 @@ def _print_to_stderr(*values: object, file: Any = None, **options: Any) -> None:
 
 
 def absolute(file: str | Path) -> Path:
-    """Returns the absolute path with its folders resolved. A symlinked file keeps the name that the code uses."""
+    """Returns the absolute path. Resolves symlinked folders, but not the file, which keeps the name the code uses."""
     return Path(file).parent.resolve() / Path(file).name
 
 

@@ -159,7 +159,8 @@ def mixes_tokens(build: Callable[[], Activation], width: int, length: int, *, tr
     y = output(x.requires_grad_())
     is_random = not are_close(y, output(x, seed=1))
     for is_kept in (half, ~half):
-        # An expert's random numbers for a token depend on its other tokens, so compare gradients instead of outputs.
+        # In a mixture of experts, the random numbers that a token gets depend on which other tokens reach its expert.
+        # So if the output is random, inspect the gradients instead of comparing outputs.
         if is_random and y.requires_grad:
             (gradient,) = torch.autograd.grad(y[is_kept].square().sum(), x, retain_graph=True, materialize_grads=True)
             if gradient[~is_kept].nan_to_num().any():

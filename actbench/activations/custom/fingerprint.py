@@ -23,7 +23,7 @@ STABLE_PACKAGES = sys.stdlib_module_names | {"torch", "numpy", "actbench"}
 
 
 def fingerprint(name: str, options: Mapping[str, Any]) -> list[float]:
-    """Returns the fingerprint. It is empty if the code calls no package, or gives no repeatable outputs."""
+    """Returns the fingerprint; empty if the code imports only STABLE_PACKAGES, or its outputs are not repeatable."""
     if not _may_call_packages(name, options):
         return []
     cls: type = get(name)

@@ -89,7 +89,7 @@ def as_script(path: Path) -> Iterator[None]:
 
 @contextlib.contextmanager
 def silenced() -> Iterator[None]:
-    """Discards stdout and stderr. Used when running code again whose output the user has already seen."""
+    """Discards stdout and stderr. Used to rerun code whose output the user has already seen."""
     with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
         yield
 
@@ -146,7 +146,10 @@ def _inherited(owner: Any, name: str) -> Any:
 
 
 def _is_library_wrapper(value: Any) -> bool:
-    """Whether the value is an installed library's wrapper of installed code, like torch.compile's Module.__init__."""
+    """Whether both this wrapper and the function that it wraps are installed code, not the user's.
+
+    For example, torch.compile wraps Module.__init__.
+    """
     if not isinstance(value, FunctionType) or not value.__closure__:
         return False
     functions = [function for function in (value, inspect.unwrap(value)) if isinstance(function, FunctionType)]
@@ -155,7 +158,10 @@ def _is_library_wrapper(value: Any) -> bool:
 
 @cache
 def _global_hooks() -> list[dict[int, Any]]:
-    """Returns torch's registries of global forward hooks and pre-hooks. Only a hook's handle exposes them publicly."""
+    """Returns torch's registries of global forward hooks and pre-hooks.
+
+    The only public way to reach a registry is through a hook's handle, so a temporary hook is registered.
+    """
     from torch.nn.modules.module import register_module_forward_hook, register_module_forward_pre_hook
 
     registries: list[Any] = []

@@ -1,4 +1,4 @@
-"""Hashes the part of a Python file that an activation depends on, for the identity of its runs. Nothing is executed."""
+"""Hashes the part of a Python file that an activation depends on, without executing it. Run names include this hash."""
 
 import ast
 import functools
@@ -24,7 +24,7 @@ def definition_hash(code: bytes, name: str) -> str:
     """A sha256 of the definition of `name` and everything in the file that it depends on.
 
     Ignores comments, docstrings, layout, DISPLAY_ONLY attributes, unused definitions and `if __name__ == "__main__":`.
-    The file's own docstring is hashed, however, and the names of stored runs depend on that.
+    The module docstring is an exception: it is hashed, and must stay so, or the names of stored runs would change.
     Statements other than imports, definitions and assignments may have side effects, so they are always hashed.
     An unused assignment or definition is hashed if executing it may affect used code, as in `_ = init(W, 2)`.
     """
@@ -72,7 +72,8 @@ def _is_registered_as(cls: ast.ClassDef, name: str) -> bool:
 def _used_statements(statements: list[ast.stmt], starting_names: set[str]) -> list[ast.stmt]:
     """Returns the statements that the names depend on, in the file's order.
 
-    Alternately adds the statements that bind a used name and the names in those statements, until neither set grows.
+    Repeats two steps until nothing is added: collect the statements that bind a used name, then mark every name in
+    those statements as used.
     """
     bound_names = [_bound_names(statement) for statement in statements]
     names = set(starting_names)

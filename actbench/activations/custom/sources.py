@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 TAG = "+"  # in a `code_hash`, separates the source hash from tags for anything else that affects the results
 FP32 = "fp32"
-SEEDED = "seeded"  # a random initialisation follows the run's seed; without the tag, it was the same in all runs
+SEEDED = "seeded"  # a random initialisation uses the run's seed; runs without this tag all share one initialisation
 CORRECTED, RESIZED = "corrected", "resized"  # see legacy/corrected.py
 
 
@@ -93,7 +93,10 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
 
 
 def is_updated(name: str, recorded: str) -> bool:
-    """Whether a plug-in, or the installed code that a run's copy imports, has changed since this `code_hash`."""
+    """Whether the activation's installed code has changed since the `code_hash` in `recorded` was computed.
+
+    The installed code is either a plug-in, or the package that a run's source copy imports.
+    """
     hashes = {part for part in recorded.split(TAG) if part not in ("", FP32, SEEDED, CORRECTED, RESIZED)}
     if source_file(name):  # the first hash is that of the run's own source copy
         hashes.discard(recorded.partition(TAG)[0])
@@ -213,7 +216,11 @@ def _states_differ(first: Activation, second: Activation) -> bool:
 
 
 def _tags(changed: set[str]) -> list[str]:
-    """Returns the hash tags that tell new runs from stored runs with the code's own dtype or a fixed initialisation."""
+    """Returns the tags to append to the code hash, so that a stored run that was trained differently is not reused.
+
+    A stored run without FP32 used the dtype or matmul precision that the code set. A stored run without SEEDED had the
+    same initialisation for every seed.
+    """
     applies = {FP32: bool(changed & {DTYPE, MATMUL_PRECISION}), SEEDED: SEEDED in changed}
     return [tag for tag in applies if applies[tag]]
 

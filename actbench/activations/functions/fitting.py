@@ -3,6 +3,9 @@
 The differential correction algorithm (Barrodale, Powell & Roberts 1972, SIAM J. Numer. Anal. 9) minimises the maximum
 error: if the denominator is positive and linear in its coefficients, each step is a linear programme, and the steps
 converge to the global optimum. A non-linear least-squares fit starts from that result. Both are deterministic.
+
+P is the numerator, of degree m, and Q the denominator, of degree n. The *version* (A, B, C, D or N) selects the formula
+of Q; see `RAF` in rational.py.
 """
 
 from collections.abc import Callable
@@ -77,9 +80,11 @@ def fit(
 ) -> Fit:
     """Fits a rational function to `target`, minimising the maximum or the RMS error.
 
-    The fit has no pole, and its denominator does not decrease beyond |x| = max(|low|, |high|), which would cause a
-    bump; so in version N the last coefficient is zero if n is odd. Raises ValueError for degrees outside (0, 1) to (16,
-    16), an empty or infinite interval, or a target that is not finite on it.
+    The fit has no pole. Its denominator does not decrease beyond |x| = max(|low|, |high|), because a decrease would put
+    a bump in the function. In version N, this forces the last coefficient to be zero if n is odd.
+
+    Raises ValueError for degrees outside (0, 1) to (16, 16), an empty or infinite interval, or a target that is not
+    finite on the interval.
     """
     m, n = degrees
     low, high = interval
@@ -147,9 +152,14 @@ def _denominator(version: Version, b: Array, x: Array) -> Array:
 def _forms(version: Version, n: int) -> list[tuple[Form, int]]:
     """Lists the ways to write a version's denominator as 1 + sum_j b_j z_j(x), each with its degree.
 
-    These forms have no absolute value around the coefficients. "terms": z_j = |x|^j and b_j >= 0. "sum": z_j = x^j and
-    the sum is >= 0. "odd sum": z_j = sign(x) x^j and the sum is >= 0. "positive": z_j = x^j and Q > 0. For Q to grow on
-    both sides, the degree must be odd for "odd sum", and even for "sum" and "positive".
+    These forms have no absolute value around the coefficients:
+
+    - "terms": z_j = |x|^j and b_j >= 0.
+    - "sum": z_j = x^j and the sum is >= 0.
+    - "odd sum": z_j = sign(x) x^j and the sum is >= 0.
+    - "positive": z_j = x^j and Q > 0.
+
+    For Q to grow on both sides, the degree must be odd for "odd sum", and even for "sum" and "positive".
     """
     if version == "A":
         return [("terms", n)]
@@ -188,7 +198,7 @@ def _constraints(form: Form, n: int, x: Array) -> tuple[Array, Array]:
     at_x[:, 0] = positive
     inverse = np.r_[1 / OUTSIDE, 0][:, None]
     j = np.arange(n + 1)
-    growth = j * inverse ** (n - j)  # the slope over |x|^(n - 1), on the right and on the left
+    growth = j * inverse ** (n - j)  # Q's slope divided by |x|^(n - 1), for x > 0; `mirrored` is for x < 0
     mirrored = growth * (-1.0) ** (j + (form == "odd sum"))
     floors = np.r_[np.full(len(x), positive * MIN_VALUE), np.full(2 * len(inverse), MIN_SLOPE if n else 0.0)]
     return np.vstack([at_x, growth, mirrored]), floors
@@ -197,7 +207,8 @@ def _constraints(form: Form, n: int, x: Array) -> tuple[Array, Array]:
 def _best_fit(form: Form, m: int, n: int, target: Function, dense: Array) -> tuple[Array, Array]:
     """The a_0..a_m and b_1..b_n that minimise the maximum error at the sorted points `dense` (N,).
 
-    The fit starts on 301 points, and adds points wherever the error between them is larger than on them.
+    The fit starts on 301 points. It is then repeated with more points, added wherever the error on `dense` peaks above
+    the largest error on the points fitted so far.
     """
     low = dense[0]
     high = dense[-1]

@@ -1,7 +1,7 @@
 """The activation names of torch.nn and transformers. actbench accepts them, but its catalogue omits them.
 
-torch's modules are used unchanged, with their options. The few formulas of transformers are reimplemented here, because
-importing it takes seconds. A test compares them with its ACT2FN.
+torch's modules are used unchanged, with their options. The few formulas from the transformers library are reimplemented
+here, because importing that library takes seconds. A test compares them with transformers' ACT2FN.
 """
 
 import functools

@@ -51,7 +51,7 @@ class Rational(ElementwiseActivation):
 
 
 def _magnitude(value: Tensor) -> Tensor:
-    """|value|, with a derivative of 1 at zero. torch.abs has 0 there, so a b_j of zero would never be updated."""
+    """|value|, with a derivative of 1 at zero. With torch.abs it would be 0, so a b_j of zero would never change."""
     return torch.where(value >= 0, value, -value)
 
 
@@ -98,7 +98,7 @@ class RAF(Rational):
         "arXiv 2208.14111; after Molina et al. 2020, Padé Activation Units, ICLR, arXiv 1907.06732"
     )
     symbols: ClassVar = {"numerator": r"a_0, \dots, a_m", "denominator": r"b_1, \dots, b_n"}
-    # `range` as two CPU tensors, set if it differs between layers. As floats, each range would cause a recompilation.
+    # `range` as two CPU tensors, set if it differs between layers. With floats, torch.compile would recompile for each.
     range_tensors: Sequence[Tensor] = ()
 
     def __init__(
@@ -289,14 +289,14 @@ class _EagerRAF(EagerForm):
         slope_of_q = horner_in_place(derivative([abs(b_j) for b_j in b]), magnitude)
         grad_x.addcmul_(slope_of_q, signed, value=-1)
         grad_b = power_sums(signed.mul_(x), magnitude, len(b))
-        grad_b.mul_(x.new_tensor([-1.0 if b_j >= 0 else 1.0 for b_j in b]))  # at zero as in `_magnitude`
+        grad_b.mul_(x.new_tensor([-1.0 if b_j >= 0 else 1.0 for b_j in b]))  # d|b|/db is 1 at 0, as in `_magnitude`
         return grad_x, grad_a, grad_b
 
 
 def _initial(
     init: str, version: Version, degrees: tuple[int, int], interval: tuple[float, float]
 ) -> tuple[Sequence[float], Sequence[float]]:
-    """Returns a_0..a_m and b_1..b_n (version C: b_0..b_n) that approximate the activation `init`, or "swish".
+    """Returns a_0..a_m and b_1..b_n (version C: b_0..b_n) that approximate the activation `init` (or an alias).
 
     Uses the published values for version A, degrees (5, 4) and [-3, 3], and otherwise the minimax fit on the interval.
     Raises ValueError when there is no such function, or it cannot be fitted.
@@ -322,7 +322,7 @@ def _cached_initial(
 
 
 def _with_entry(options: Mapping[str, Any], entry: Entry) -> dict[str, Any]:
-    """The options with the entry's coefficients. Raises ValueError where they contradict it."""
+    """Returns the options with the entry's coefficients added. Raises ValueError if an option contradicts the entry."""
     recorded = {**vars(entry), "degrees": list(entry.degrees)}
     for key, value in recorded.items():
         option = options.get(key, value)

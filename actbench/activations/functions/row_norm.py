@@ -1,7 +1,8 @@
 """The normalisation within PolyNorm: n(u) = u / sqrt(mean(u^2) + eps), over the last axis.
 
 The paper uses an L2 norm, but its released code divides by the root mean square. `norm` selects between the two, and
-defaults to "rms". A row of zeros is normalised to zeros, with a gradient of zero, even if eps is 0.
+defaults to "rms". A row is one token's F hidden units. A row of zeros is normalised to zeros. This holds even if eps is
+0, in which case the row's gradient is zero.
 """
 
 from collections.abc import Sequence
@@ -51,7 +52,7 @@ class RowNorm(Activation):
             )
         if order <= SAFE_ORDER and self.eps >= SAFE_EPS:
             return x, self._scales(x, [self.eps] * order)
-        # n(x^i) is invariant to dividing x by a constant and eps by its 2i-th power. Scaling the row's largest element
+        # n(x^i) is unchanged if x is divided by a constant c and eps by c^(2i). Scaling the row's largest element
         # to 1 keeps the powers of u from overflowing and the norm from underflowing.
         smallest = max(self.eps**0.5, self.eps ** (0.5 / order), torch.finfo(x.dtype).tiny)
         shrink = x.detach().abs().amax(-1, keepdim=True).clamp(min=smallest).reciprocal()
@@ -67,7 +68,7 @@ class RowNorm(Activation):
             size = power.mean(-1, keepdim=True) if self.norm == "rms" else power.sum(-1, keepdim=True)
             size = size + extra
             size = torch.where(size == 0, torch.inf, size)
-            scales.append(size.sqrt().reciprocal())  # rsqrt's gradient has a cube, which underflows
+            scales.append(size.sqrt().reciprocal())  # not rsqrt: its backward pass cubes the result, which underflows
         return scales
 
     def mean_scales(self, inputs: Tensor, order: int) -> list[Tensor]:

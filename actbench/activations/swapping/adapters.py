@@ -5,6 +5,8 @@ This module adds the wrapper itself, because `modules_to_save` is easy to forget
 
 `restore` may be called before the adapter exists. The activation is then installed in the base model temporarily. Once
 peft has created the adapter, the activation moves into the adapter and the base model gets its original function back.
+
+A *slot* is a module attribute that holds an activation. A *record* describes how a swapped activation was built.
 """
 
 import copy
@@ -52,9 +54,9 @@ def adapters_with_activations(model: nn.Module) -> set[str]:
 
 
 def record_displaced(activation: nn.Module, slot: Slot) -> None:
-    """Records on an adapter's activation which function of the base model it is about to replace."""
+    """Stores the slot's current function on the activation that will replace it, so the base model can get it back."""
     old = slot.get()
-    # Bypasses submodule registration, so that it is not saved.
+    # Bypasses submodule registration, so that the old function is not saved in the state dict.
     vars(activation)[DISPLACED] = getattr(old, DISPLACED, old)
 
 
@@ -143,7 +145,7 @@ def _before_loading(model: Any, state: dict[str, Tensor], prefix: str, *_: Any) 
             refuse_code(record, "first load this adapter into actbench.restore(base_model, FOLDER, trust_code=True)")
         slot = _copy_for(model, saved_at.removeprefix(prefix).removesuffix("."), adapter)
         present = record_of(slot.get())
-        # Keeps a matching module, which an optimiser may hold.
+        # If the slot already has the same function, keep that module, because an optimiser may hold its parameters.
         if present is None or present.function() != record.function():
             install(model, slot, rebuild(record, state, saved_at).requires_grad_(is_trainable))
         for name in [name for name in state if name.startswith(saved_at)]:

@@ -65,7 +65,10 @@ def _after_block(block: Any, inputs: Any, output: Any) -> None:
 
 
 def _may_skip(module: Any) -> bool:
-    """Whether the module is an unpatched layer around a block. It may skip the block legitimately, as in LayerDrop."""
+    """Whether the module is a layer around a block, and its `forward` is not patched.
+
+    Such a layer may skip its block legitimately, as in LayerDrop.
+    """
     if len(module.swap_path) == 1 or torch.compiler.is_compiling():
         return False
     written = [f"{cls.__qualname__}.forward" for cls in type(module).__mro__]

@@ -2,7 +2,8 @@
 
 Other modules also have an activation between two linear layers: adapters, recurrent mixers, the gate of Gemma's
 per-layer inputs. A module counts as *certainly* a feed-forward block if it is named like one, or if it contains only
-the linear layers of such a block.
+the linear layers of such a block. Any other candidate is *uncertain*. A *slot* is a module attribute that holds an
+activation.
 """
 
 import re
@@ -94,7 +95,10 @@ def _block_name(slot: Slot) -> str:
 
 
 def _without_heads(slots: Sequence[Slot]) -> list[Slot]:
-    """Drops heads and projectors: block-like modules outside the numbered layers, unless they have a block's class."""
+    """Drops heads and projectors, which look like feed-forward blocks but lie outside the numbered layers.
+
+    A module outside the layers is kept if it has the same class as a block inside them, and is not named like a head.
+    """
     in_layers = [slot for slot in slots if _layer(_block_name(slot))]
     if not in_layers:
         return list(slots)
@@ -104,9 +108,10 @@ def _without_heads(slots: Sequence[Slot]) -> list[Slot]:
 
 
 def _without_lookalikes(slots: Sequence[Slot]) -> list[Slot]:
-    """Drops the uncertain modules whose class occurs in the same layer as a certain feed-forward block.
+    """Drops the uncertain modules that only look like feed-forward blocks.
 
-    Raises BadInput if any other uncertain module remains.
+    If an uncertain module shares a layer with a module that is certainly a feed-forward block, all uncertain modules of
+    its class are dropped. Raises BadInput if any other uncertain module remains.
     """
     simple = [slot for slot in slots if _is_simple(slot.parent, slot.matrices)]
     certain = []

@@ -1,7 +1,8 @@
 """Prevents `restore` from loading trained coefficients into a function that has been edited since.
 
 A saved model names the user's file, but does not contain it. So a hash of the activation's definition is saved in a
-file beside the weights. The hash is not part of the record tensor, whose shape must match that in older checkpoints.
+file beside the weights. The hash is not stored in the tensor that describes the swap (see record.py), because that
+tensor must have the same shape as in older checkpoints.
 """
 
 import json

@@ -1,6 +1,6 @@
 """Reparametrises a swapped activation's coefficients as origin + basis @ offset. Only the vector `offset` is trained.
 
-If `basis` is a whitening matrix, any optimiser takes its steps in whitened coordinates.
+If `basis` is a whitening matrix (see ../whitening.py), any optimiser takes its steps in whitened coordinates.
 """
 
 import functools
@@ -18,8 +18,9 @@ from actbench.activations.swapping.read_only import NOT_WRITABLE, ReadOnly
 from actbench.activations.swapping.sharding import Host, in_dtype_of_group
 from actbench.errors import BadInput
 
-# Placeholder in the buffer that keeps a coefficient's name, so that loading a dict made from `named_buffers` is not
-# mistaken for an edit. NaN would fail a user's checks for finite buffers. The value is exact in fp16 and bf16.
+# Each coefficient keeps its name through a buffer, which is filled with this placeholder. Loading a dict made from
+# `named_buffers` is then not mistaken for an edit of the coefficients. The placeholder is exact in fp16 and bf16. It is
+# not NaN, which would fail a user's checks for finite buffers.
 NO_VALUE = -24576.0
 
 
@@ -68,7 +69,7 @@ class Coordinates(nn.Module):
         return {name: part.view(self.shapes[name]) for name, part in zip(self.shapes, parts, strict=True)}
 
     def constants(self) -> dict[str, Tensor]:
-        """Returns the buffers by name as they were before any cast to 16 bits, which would change the function."""
+        """Returns the buffers by name, without any rounding to 16 bits, since rounding would change the function."""
         if self.origin.dtype not in LOW_PRECISION:
             return {name: getattr(self, name) for name in self.before_cast}
         constants = {name: tensor.to(self.origin.device) for name, tensor in self.before_cast.items()}

@@ -1,7 +1,8 @@
 """Checks that a block's down projection receives the activation's output unchanged, and not, say, its square.
 
-The activation is replaced by a probe that returns known values t, and -2 t in a second pass. The down projection must
-receive those values or, in a gated block, their product with a tensor that is the same in both passes.
+The block is run twice, with the activation replaced by a probe. The probe returns known values t in the first pass, and
+-2 t in the second. The down projection must receive those values or, in a gated block, their product with a tensor that
+is the same in both passes.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -91,7 +92,7 @@ def _is_changed(slot: Slot, run: Callable[[], object]) -> bool:
 
 
 class _Probe(TorchFunctionMode):
-    """Replaces an activation, and records the inputs of later matmuls that have the size of its output."""
+    """Stands in for an activation, and records each later matmul operand that has as many elements as its output."""
 
     def __init__(self, factor: float):
         super().__init__()

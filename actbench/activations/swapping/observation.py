@@ -1,4 +1,7 @@
-"""Runs a model on a sample batch, and records its output and the inputs of its activations."""
+"""Runs a model on a sample batch, and records its output and the inputs of its activations.
+
+A *slot* is a module attribute that holds an activation. Inputs are recorded as R rows (tokens) of F features.
+"""
 
 import contextlib
 import inspect
@@ -76,7 +79,10 @@ def assumed_inputs(width: int) -> Tensor:
 
 
 class _Recorder(nn.Module):
-    """Wraps an activation and records some rows of each input. A hook could not distinguish a shared module's sites."""
+    """Wraps an activation and records some rows of each input.
+
+    A hook would not do: if several slots share one module, it could not tell which slot a call came from.
+    """
 
     def __init__(self, function: Any):
         super().__init__()

@@ -1,7 +1,8 @@
 """Chooses a block's constructor arguments: the recipe's options, and the model's sizes under their usual names.
 
 This module matches arguments by name, and sizing.py probes the remaining ones. In an option, the strings "d_model" and
-"d_ff" stand for the model's width and the inner width.
+"d_ff" stand for the model's width and the inner width. A *setting* is either a constructor argument, such as "mult", or
+a field of a config argument, such as "config.ratio".
 """
 
 import dataclasses
@@ -96,7 +97,7 @@ def missing_arguments(cls: type, arguments: Mapping[str, Any]) -> list[str]:
 
 
 def missing_fields(cls: type, options: Mapping[str, Any], error: MissingField) -> list[str]:
-    """Returns the settings that the error may refer to, such as "config.ratio"."""
+    """Returns the missing field's full name, such as "config.ratio", for each config argument that may lack it."""
     configs = [parameter.name for parameter in block_parameters(cls) if is_config(parameter)]
     return [f"{name}.{error.name}" for name in configs if error.name not in options.get(name, {})]
 

@@ -118,7 +118,7 @@ def has_residual(factory: BlockFactory) -> bool:
     with observing():
         block = factory.build().eval()
         for matrix in matrix_parameters(block).values():
-            matrix.copy_(1e-4 * torch.randn(matrix.shape))  # not exactly zero, since a norm might divide by it
+            matrix.copy_(1e-4 * torch.randn(matrix.shape))  # not zero, or a normalisation might divide by zero
         x = factory.tokens(TOKENS)
         y = block.compute(x)
         slope = (x * (y - y.mean(0))).sum() / x.square().sum()

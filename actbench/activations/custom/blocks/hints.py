@@ -1,4 +1,7 @@
-"""Finds the option that an error or warning about a block should suggest. Each candidate is tested first."""
+"""Finds the option that an error or warning about a block should suggest. Each candidate is tested first.
+
+A *setting* is a constructor argument of the block, or a field of its config argument, such as "config.ratio".
+"""
 
 import inspect
 import itertools
@@ -41,7 +44,10 @@ def to_type(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
 
 
 def working_options(cls: type[Activation], options: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """Completes the options so that the block runs; None if that fails. Added values other than sizes are examples."""
+    """Adds the options that the block needs in order to run; None if no working values are found.
+
+    Apart from the model's sizes, the added values are only examples.
+    """
     factory = BlockFactory(cls, options, WIDTH, BlockContext(INNER_WIDTH))
     with observing():
         attempts = itertools.chain.from_iterable(map(_completions, _starting_points(factory)))
@@ -52,7 +58,7 @@ def working_options(cls: type[Activation], options: Mapping[str, Any]) -> Mappin
 
 
 def _with_open_size(completed: BlockFactory, options: Mapping[str, Any]) -> BlockFactory:
-    """Drops the example values of size settings where possible, since they would prevent parameter matching."""
+    """Drops example values that fix the block's size, if possible: they would prevent matching its parameter count."""
     sizes = size_settings(completed.cls, completed.options, "option")
     examples = [setting for setting in sizes if not has_setting(options, setting)]
     opened = replace(completed, options=without_settings(completed.options, examples))
@@ -101,7 +107,7 @@ def _examples(cls: type, setting: str) -> list[Any]:
 
 
 def _values_in_file(cls: type, setting: str) -> list[Any]:
-    """Returns this field's value from the first config in the block's module that has it, such as LlamaConfig."""
+    """Looks up a config field in the configs of the block's file, such as LlamaConfig. Returns [first value] or []."""
     _, _, key = setting.partition(".")
     for config in list(vars(sys.modules[cls.__module__]).values()):
         if key and (type(config) is dict or inspect.isclass(config)):
@@ -125,7 +131,7 @@ def _shapes(factory: BlockFactory) -> dict[str, tuple[int, ...]]:
 
 
 def _with_inner_width(factory: BlockFactory) -> BlockFactory | None:
-    """Returns a factory that passes F to the setting for the inner width; None if F is in use or no setting fits."""
+    """Returns a factory that sets the block's inner width to F; None if it already uses F, or no setting does that."""
     shapes = _shapes(factory)
     settings = factory.settings()
     if INNER_WIDTH in settings.values() or any(INNER_WIDTH in shape for shape in shapes.values()):
@@ -153,7 +159,7 @@ def option_for_inner_width(factory: BlockFactory) -> str:
 
 
 def option_against(factory: BlockFactory, has_fault: Callable[[BlockFactory], bool]) -> str:
-    """Returns a hint that names a flag to flip or a float to zero so that the fault goes away; "" if none does."""
+    """Returns a hint that removes the fault by flipping one flag or setting one float to 0; "" if there is none."""
     with observing():
         for setting, value in factory.settings().items():
             if isinstance(value, bool | float):

@@ -42,7 +42,11 @@ class Matrix(NamedTuple):
 
 
 class _Tracer(TorchFunctionMode):
-    """Records which parameters multiply the input, in order of use, and which parameters are upstream of each."""
+    """Records which parameters multiply the input, in order of use, and which parameters are upstream of each.
+
+    A tensor's *origins* are the names of the parameters that it was computed from, plus INPUT if it depends on the
+    input.
+    """
 
     def __init__(self, tensors: dict[str, Tensor]):
         super().__init__()
@@ -68,7 +72,10 @@ class _Tracer(TorchFunctionMode):
 
 
 def _with_new_axes(equation: str, by_operand: list[set[str]]) -> list[set[str]]:
-    """Returns the einsum operands that add an output axis, like a weight matrix. The "fk" in "nfk,fk->nf" does not."""
+    """Returns the origins of the einsum operands that have an axis which the input lacks, as a weight matrix does.
+
+    In "nfk,fk->nf", for example, the operand "fk" has no such axis.
+    """
     subscripts = equation.replace(" ", "").partition("->")[0].split(",")
     operands = list(zip(subscripts, by_operand, strict=False))
     input_axes = "".join(axes for axes, names in operands if INPUT in names)
@@ -117,7 +124,7 @@ def find_matrices(factory: BlockFactory) -> dict[str, Matrix]:
 
 
 def _outputs(shapes: dict[str, torch.Size], before: dict[str, set[str]], width: int) -> list[str]:
-    """Returns the down projections: matrices back to width D that follow another matrix, and that none follows."""
+    """Returns the down projections: the matrices that end a chain of two or more matrices and map back to width D."""
 
     def last_of(names: list[str]) -> list[str]:
         later = [name for name in names if before[name] & shapes.keys() and width in shapes[name]]
@@ -182,7 +189,10 @@ def drawn_biases(factory: BlockFactory) -> list[str]:
 
 @functools.lru_cache
 def learns_from_zero(factory: BlockFactory) -> bool:
-    """Whether the down projections get gradients when zero-initialised. They do not if followed by a ReLU or a zero."""
+    """Whether the down projections get gradients when they are zero-initialised.
+
+    They get none if their output passes through a ReLU, or is multiplied by a factor that is also zero.
+    """
     outputs = {matrix.parameter for role, matrix in find_matrices(factory).items() if role.endswith("down")}
     biases = set(drawn_biases(factory))
     in_use = outputs & _parameters_with_gradients(factory, at_zero=biases)  # an expert may get no token

@@ -1,8 +1,8 @@
 """Finds the settings that control a block's inner width, whatever their names, by varying them and comparing shapes.
 
-Their values are then derived from the inner width F offered to the block, so nn/width.py only has to search over F.
-A run does not record these values. Stored runs are rebuilt by the same rules, so a change to the rules must not change
-their shapes.
+A *setting* is a constructor argument, or a field of a config argument. The values of the size settings are derived from
+the inner width F offered to the block, so nn/width.py only has to search over F. A run does not record these values.
+Stored runs are rebuilt by the same rules, so a change to the rules must not change the shapes of any stored model.
 """
 
 import itertools
@@ -70,7 +70,7 @@ def sized_arguments(cls: type, options: Mapping[str, Any], width: int, model: Bl
 
 
 def size_values(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, float]:
-    """Returns values for the size settings that lack one. The option RESIZE also overrides their defaults."""
+    """Returns values for the size settings that have none. With the option RESIZE, also for those with a default."""
     settings = size_settings(cls, options, "missing")
     if options.get(RESIZE):
         settings |= size_settings(cls, options, "default")
@@ -143,7 +143,7 @@ def _observe(written: _Call) -> dict[str, SizeSetting]:
         else:
             origins[name] = "missing" if has_setting(call.options, name) else "default"
 
-    # Coarse rounding would hide what the other settings do.
+    # Find the settings that round the inner width first, since coarse rounding would hide the effect of the others.
     settings = {}
     for name, origin in origins.items():
         is_fine_enough = origin == "default" and 0 < (numbers[name] or 0) <= MULTIPLE
@@ -216,7 +216,7 @@ def _kind_of_source(call: _Call, setting: str) -> Kind | None:
 
 
 def _inner_widths(call: _Call, setting: str, first: int, second: int) -> tuple[int, int] | None:
-    """Returns the inner width at two values of the setting; None if the setting changes no shape, or another size.
+    """Returns the inner width at two values of the setting; None if the setting controls something else, or nothing.
 
     The number of experts, a rank or a degree also changes the parameter count, but is part of the design under test.
     """
