@@ -33,7 +33,7 @@ def reject_lfs_pointer(start: bytes, path: Path) -> None:
 
 def user_path(name: str | Path) -> Path:
     """Returns the path with a leading ~ expanded. If ~name is not a user's home, as in ~data, it is left unchanged."""
-    return Path(os.path.expanduser(name))  # noqa: PTH111 (Path.expanduser raises for those)
+    return Path(os.path.expanduser(name))  # noqa: PTH111 (Path.expanduser raises for an unknown user)
 
 
 def runs_folder(given: str | Path | None) -> Path:

@@ -6,6 +6,6 @@
     positions.py         continued pre-training runs that truncated the model's context length
     module_paths.py      the former import paths of the shipped studies' activations
 
-Any package may import from here. The code that reads old Trainer checkpoints and old swapped models is only a few lines
-each, and stays next to the current readers.
+Any package may import from here. Old Trainer checkpoints and old swapped models each take only a few lines to read, so
+that code stays next to the current readers.
 """

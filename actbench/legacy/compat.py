@@ -46,8 +46,8 @@ def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[
     """Returns the folder of the recipe's run on these tokens.
 
     The built-in corpus depends on the packages that were installed when a machine first used it. If there is no exact
-    match, a finished run that differs only in its version of that corpus is therefore accepted. Raises
-    BadInput if the stored run was trained with another function, which its name does not show.
+    match, a finished run that differs only in its version of that corpus is therefore accepted. Raises BadInput if the
+    stored run has a matching name but was trained with a different activation function.
     """
     names = candidate_names(recipe, runs, tokens, set_facts)
     wrong = with_wrong_mixture_weights(runs, names, tokens)
@@ -120,7 +120,8 @@ def candidate_names(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Ma
     for every_steps in sorted(intervals - {recipe.checkpoint.every_steps}):
         as_stored = recipe.model_copy(update={"checkpoint": CheckpointSection(every_steps=every_steps)})
         for name in _names_by_stored_code(as_stored, runs, tokens, set_facts):
-            # Without a checkpoint, the run would restart from scratch and record an interval that its name lacks.
+            # Accept only a run that is finished or has a checkpoint. Any other would restart from scratch, and record
+            # a different interval from the one hashed into its name.
             if Run(runs / name).manifest is not None or RunWriter(runs / name).checkpoint.exists():
                 return [*names, name]
     return names
@@ -279,7 +280,7 @@ def corrected_faults(run: Run) -> list[str]:
     """Describes the since-fixed bugs that affected this run's pre-training."""
     recipe = run.info["recipe"]
     faults = []
-    if "start" not in recipe:  # these two are fixed in every version that records this key
+    if "start" not in recipe:  # every version that records "start" has the next two bugs fixed
         experts = recipe["model"].get("moe")
         if experts and experts.get("top_k", 1) > 1 and experts.get("router_z"):
             faults.append("a z-loss not divided by top_k")

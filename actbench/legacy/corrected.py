@@ -24,7 +24,7 @@ from actbench.nn.width import matched_block, needs_resizing, with_resized_blocks
 
 
 def as_trained(model: BertSection | GptSection, code: Mapping[str, str]) -> BertSection | GptSection:
-    """Returns the model section with which a stored run that has these code hashes was trained."""
+    """Returns the model section as it was when a stored run was trained. `code` holds that run's code hashes."""
     tags = TAG.join(code.values()).split(TAG)
     if CORRECTED not in tags:
         misread = {spec.name for slot, spec in placement(model).items() if slot in code and is_corrected(model, spec)}
@@ -78,7 +78,10 @@ def _has_same_arguments(now: CustomBlock, released: CustomBlock) -> bool:
 
 
 def _has_plain_matrices(custom: CustomBlock) -> bool:
-    """Whether the block meets 0.2's assumptions: every 2-D parameter is a weight matrix, random unless constant."""
+    """Whether the block meets the assumptions of actbench 0.2.
+
+    That release assumed that every 2-D parameter is a weight matrix, and is randomly initialised unless constant.
+    """
     parameters = dict(custom.block.named_parameters())
     matrices = {Matrix(name) for name, parameter in parameters.items() if parameter.ndim >= 2}
     if list(custom.roles) not in (["up", "down"], ["gate", "up", "down"]) or set(custom.roles.values()) != matrices:

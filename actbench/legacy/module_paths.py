@@ -1,7 +1,7 @@
-"""Maps four modules of actbench.experiments to their former path in actbench.study, under which runs record them.
+"""Maps four modules of actbench.experiments to their former paths in actbench.study.
 
-A run stores such an activation as a one-line file, `from actbench.study.found import raf_simple`. The run's name hashes
-that line, so new runs write the former path too.
+A run stores an activation from these modules as a one-line file, such as `from actbench.study.found import raf_simple`.
+The run's name hashes that line, so new runs write the former path too.
 """
 
 RECORDED_AS = {

@@ -21,7 +21,7 @@ from actbench.nn.kernels import Kernel, bidirectional_attention, causal_attentio
 from actbench.nn.padding import Padding, pick
 from actbench.nn.rotary import Rotary
 
-FUSED_FROM_TRAINING, FUSED_FROM_INFERENCE = 1024, 256  # sequence lengths from which a CPU uses the fused kernel
+FUSED_FROM_TRAINING, FUSED_FROM_INFERENCE = 1024, 256  # minimum sequence lengths for the fused kernel on a CPU
 
 
 def attention(q: Tensor, k: Tensor, v: Tensor, mask: Tensor | None, dropout: Callable[[Tensor], Tensor]) -> Tensor:
@@ -109,9 +109,11 @@ class Attention(nn.Module):
         query_positions: Tensor | None = None,
         documents: Tensor | None = None,
     ) -> Tensor:
-        """(B, T, D) -> (B, T, D), or (B, M, D) for only the `query_positions` (B, M), in non-causal attention.
+        """(B, T, D) -> (B, T, D).
 
-        With `padding`, x has its padding removed, (N, D), and so does the result unless `query_positions` is given.
+        With `query_positions` (B, M), only those positions are computed, giving (B, M, D). Attention must then be
+        non-causal.
+        With `padding`, x is unpadded, with shape (N, D). The result is also (N, D), unless `query_positions` is given.
         With `documents` (B, T), a GPT's tokens attend only within their own document.
         """
         qkv = self.qkv(x)
@@ -201,7 +203,7 @@ class Attention(nn.Module):
     def _polynomial_attention(
         self, kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, documents: Tensor | None, attention_mask: Tensor | None
     ) -> Tensor:
-        """Computes attention with a polynomial kernel, in fp32 because the state is a sum over many tokens.
+        """Computes attention with a polynomial kernel, in fp32 because its running state sums over many tokens.
 
         There is no attention dropout, because most attention weights are never computed explicitly.
         """

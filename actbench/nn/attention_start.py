@@ -52,8 +52,8 @@ def _initialize_local_head(attention: Attention, head: int) -> None:
 
     Rotary embeddings rotate a pair of channels by the angle w t at position t. For an offset d, the query's bias gets
     the angle 0, and the key's bias the angle -w d. The pair then adds cos(w (s - t - d)) to the score of the key at s,
-    which is largest at s = t + d. Only the higher half of the frequencies w is used: their cosines peak together at no
-    other offset, and the pairs with lower frequencies hardly rotate.
+    which is largest at s = t + d. Only the higher half of the frequencies w is used. Their cosines all peak together
+    only at the offset d. The pairs with lower frequencies are left out because they hardly rotate.
     """
     assert attention.rotary is not None
     H, C = attention.n_heads, attention.d_head
@@ -86,6 +86,9 @@ def _initialize_matching_head(attention: Attention, head: int, segments: Tensor)
 
 
 def _copy_query_to_key(query: Tensor, key: Tensor, score: float, d_head: int) -> None:
-    """Copies a head's query weights to its keys, scaled so that a unit-variance input scores `score` with itself."""
+    """Rescales a head's query weights, and copies them to its key weights.
+
+    After rescaling, the attention logit between a unit-variance input and itself is `score`.
+    """
     query *= math.sqrt(score * math.sqrt(d_head)) / query.norm()
     key.copy_(query)

@@ -31,7 +31,7 @@ class Bert(nn.Module):
         self.segments = nn.Embedding(2, D)
         self.norm = make_norm(config) if config.embedding_norm else nn.Identity()
         self.dropout = Dropout(config.dropout)
-        padded_length = length + -length % WIDTH  # Padding rounds a batch's length up
+        padded_length = length + -length % WIDTH  # the `Padding` class rounds a batch's length up
         rotary = Rotary(D // config.n_heads, padded_length, theta=10_000.0) if config.rotary else None
         specs = placement(config)
         width = widths(config)

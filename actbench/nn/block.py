@@ -69,7 +69,7 @@ class Block(nn.Module):
     ) -> Tensor:
         """(B, T, D) -> (B, T, D), or (B, M, D) for only the `query_positions` (B, M).
 
-        With `padding`, x has its padding removed, (N, D), and so does the result unless `query_positions` is given.
+        With `padding`, x is unpadded, with shape (N, D). The result is also (N, D), unless `query_positions` is given.
         With `documents` (B, T), a GPT's tokens attend only within their own document.
         """
         attended = self.attention(self.attention_norm(x) if self.pre else x, padding, query_positions, documents)

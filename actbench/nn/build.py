@@ -40,10 +40,10 @@ def skeleton(config: BertSection | GptSection, vocab_size: int, length: int) -> 
 
 
 def seed_activations(model: Bert | Gpt, seed: int) -> None:
-    """Gives each activation site its own random initialisation, if a user's constructor draws one.
+    """Gives each activation site its own random initialisation, if a user's constructor uses random values.
 
-    Only parameters and buffers are drawn again. Other attributes must stay as in `skeleton`, because a checkpoint does
-    not store them.
+    Only parameters and buffers are re-initialised. Other attributes must stay as in `skeleton`, because a checkpoint
+    does not store them.
     """
     specs = placement(vars(model)["built_from"])
     for slot, (activation, width) in _slots(model).items():

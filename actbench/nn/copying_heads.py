@@ -15,9 +15,9 @@ def with_copying_heads(
 ) -> tuple[Tensor, Tensor]:
     """Rotates the ordinary heads' queries and keys (B, H, T, C), and shifts the copying heads' keys right by one.
 
-    In "A B ... A", the key of the first A is then at the position of B. So a head that matches its query's token
-    attends to the token that followed it. Ordinary heads need two layers for this (induction heads and smeared keys:
-    Olsson et al. 2022, arXiv 2209.11895).
+    In "A B ... A", the key of the first A is then at the position of B. The query of the second A matches that key,
+    so the head attends to B, the token that followed A before. Ordinary heads need two layers for this (induction heads
+    and smeared keys: Olsson et al. 2022, arXiv 2209.11895).
     """
     sizes = (q.shape[1] - n_copying, n_copying)
     q_ordinary, q_copying = q.split(sizes, dim=1)

@@ -29,7 +29,7 @@ class CustomBlock(nn.Module):
     """
 
     switched_off: tuple[float, ...] = ()  # the dropout probabilities that were disabled
-    skipped_calls: tuple[float, ...] = ()  # those of them that come from functional calls, not from modules
+    skipped_calls: tuple[float, ...] = ()  # the subset of `switched_off` from functional calls, not from modules
 
     def __init__(self, d_model: int, spec: ActivationSpec, model: BlockContext):
         super().__init__()

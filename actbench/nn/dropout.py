@@ -3,7 +3,7 @@
 Paired runs must drop the same elements, and a resumed run must drop the same elements as an uninterrupted one. A
 stateful RNG cannot ensure this, because any other random draw would shift its masks. Here the mask is a hash of each
 element's index and a key. So there is no state to save, eager and compiled code agree, and the compiler can vectorise
-it.
+the hash.
 """
 
 import hashlib
@@ -24,7 +24,7 @@ class Dropout(nn.Module):
     def __init__(self, p: float):
         super().__init__()
         self.p = p
-        self.is_sliced = False  # whether the input is one of several equal slices of a batch, indexed as a whole
+        self.is_sliced = False  # whether the input is one of several equal slices that share the batch's mask
         self.offset: Tensor | None = None  # for unequal slices: the index of this slice's first element in the batch
         self.seed = 0  # for a fused attention kernel, which draws the mask itself
         self.register_buffer("key", torch.zeros((), dtype=torch.int32), persistent=False)
@@ -85,7 +85,7 @@ def _int32(number: int) -> int:
 def _hash(h: Tensor) -> Tensor:
     """Hashes int32s in place, uniformly over all int32: "lowbias32" (C. Wellons, hash-prospector).
 
-    The masks undo the sign extension of int32 shifts.
+    The bit masks undo the sign extension of int32 shifts.
     """
     h.bitwise_xor_((h >> 16) & 0xFFFF).mul_(_int32(0x7FEB352D))
     h.bitwise_xor_((h >> 15) & 0x1FFFF).mul_(_int32(0x846CA68B))

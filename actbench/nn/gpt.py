@@ -35,7 +35,7 @@ class Gpt(nn.Module):
         if self.is_hybrid:
             self.layers = hybrid_layers(config)
         else:
-            padded_length = length + -length % WIDTH  # Padding rounds a batch's length up
+            padded_length = length + -length % WIDTH  # the `Padding` class rounds a batch's length up
             rotary = Rotary(D // config.n_heads, padded_length, config.rope_theta) if config.rotary else None
             specs = placement(config)
             width = widths(config)
@@ -48,8 +48,9 @@ class Gpt(nn.Module):
     def encode(self, tokens: Tensor, documents: Tensor | None = None) -> Tensor:
         """Token ids (B, T) -> hidden states (B, T, D).
 
-        With `documents` (B, T), each token's document index, tokens attend only within their document (as in Llama 3,
-        Grattafiori et al. 2024, arXiv 2407.21783, section 3.2). Positions are not reset between documents.
+        `documents` (B, T) holds each token's document index. If it is given, tokens attend only within their document
+        (as in Llama 3, Grattafiori et al. 2024, arXiv 2407.21783, section 3.2). Positions are not reset between
+        documents.
         """
         positions = None
         if self.positions is not None:

@@ -36,7 +36,7 @@ class LanguageModelHead(nn.Module):
 
 
 class MaskedLanguageModelHead(LanguageModelHead):
-    """BERT's head: dense, GELU (also in RAFT), norm, then the tied decoder with its own bias."""
+    """BERT's head: a linear layer, GELU, a norm, then the tied decoder with its own bias. RAFT keeps this GELU too."""
 
     def __init__(self, d_model: int, vocab_size: int, *, norm_eps: float, gelu: Literal["erf", "tanh"] = "erf"):
         super().__init__(d_model, vocab_size, bias=True)

@@ -1,4 +1,4 @@
-"""The blocks of the `hybrid` layout, in which ReBased tests recall (Aksenov et al. 2024, arXiv 2402.10644).
+"""The `hybrid` layout, on which the ReBased paper tests associative recall (Aksenov et al. 2024, arXiv 2402.10644).
 
 A short convolution mixes each token with the tokens just before it. The attention layer above can then look up a value
 by its key. There are no feed-forward blocks, so any recall is due to attention.

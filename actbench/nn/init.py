@@ -30,9 +30,9 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
     """Initialises every linear layer and embedding. Biases are set to zero; norms and activations are left unchanged.
 
     A post-norm or pre-norm BERT uses normal(init_std), like the original. With deepnet, it uses Xavier initialisation,
-    with DeepNet's gain (8N)^(-1/4) on the value, output and feed-forward projections. `ffn_in_std` overrides the
-    standard deviation of its feed-forward input projections or, if it is `as_released`, of all its linear layers (see
-    `_released_std`).
+    with DeepNet's gain (8N)^(-1/4) on the value, output and feed-forward projections. A numeric `ffn_in_std`
+    overrides the standard deviation of BERT's feed-forward input projections. The value `as_released` overrides it for
+    all linear layers (see `_released_std`).
 
     A GPT uses normal(init_std), and divides its residual output projections by sqrt(2N) like GPT-2 and PolyCom, unless
     `init_outputs` says otherwise. Each expert's weights have their own generator.
@@ -119,9 +119,9 @@ def _released_std(name: str, weight: Tensor, config: BertSection) -> float:
     """Returns the standard deviation that RAFT's released code gives a linear layer.
 
     That code (Fang et al. 2023, UKPLab/2022-RAFT, transformers_modified/modeling.py) re-initialises every linear layer
-    with `init_std`, which undoes DeepNet's gains. It misses the FUSED layers, which have a class of their own. They
-    keep Xavier with DeepNet's gain before a feed-forward block's rational function (0.0073 in BERT-base), and PyTorch's
-    default, sqrt(1 / (3 fan_in)), elsewhere (0.0208).
+    with `init_std`, which undoes DeepNet's gains. It misses the FUSED layers, which have a class of their own. A fused
+    layer that feeds a rational function in a feed-forward block keeps Xavier initialisation with DeepNet's gain (0.0073
+    in BERT-base). The other fused layers keep PyTorch's default, sqrt(1 / (3 fan_in)) (0.0208 in BERT-base).
     """
     if not name.endswith(FUSED):
         return config.weight_std

@@ -100,7 +100,8 @@ def bidirectional_attention(
         values = values * attention_mask[:, None, :, None]
     if q.shape[2] <= chunk:
         return _normalised(weights(kernel, q, k) @ values)
-    sums = weights(kernel, q, k[:, :, :EXACT_KEYS]) @ values[:, :, :EXACT_KEYS]  # the first: padding is at the end
+    # The explicit weights are those of the first keys, because the last keys may be padding.
+    sums = weights(kernel, q, k[:, :, :EXACT_KEYS]) @ values[:, :, :EXACT_KEYS]
     state = features(kernel, k[:, :, EXACT_KEYS:]).mT @ values[:, :, EXACT_KEYS:]
     return _normalised(sums + features(kernel, q) @ state)
 
@@ -119,5 +120,5 @@ def _with_ones(v: Tensor) -> Tensor:
 
 
 def _normalised(sums: Tensor) -> Tensor:
-    """Weighted sums of values with ones (..., C + 1) -> weighted means (..., C)."""
+    """Divides weighted sums (..., C + 1) by their last channel, the sum of the weights. Returns (..., C)."""
     return sums[..., :-1] / (sums[..., -1:] + EPS)

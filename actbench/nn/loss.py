@@ -65,13 +65,14 @@ class CrossEntropyChunk(nn.Module):
         del product, logits  # frees their memory in eager mode
         normaliser = exponentials.sum(-1, keepdim=True)
         nats = (normaliser.log() + largest - target_logits).sum()
-        # A logit's gradient is its scaled probability, minus `scale` for the target. Scattering the targets is faster
-        # than comparing every logit's index with the target, which takes a third of the time between matmuls.
+        # A logit's gradient is its scaled probability, minus `scale` for the target. The targets' gradients are
+        # scattered in, because comparing every logit's index with the target would take a third of the time spent
+        # between the matmuls.
         probabilities = exponentials.mul_(scale / normaliser)
         if into.bias is not None:
             into.bias.add_(probabilities.sum(0)).index_add_(0, targets, torch.full_like(target_logits[:, 0], -scale))
         d_targets = (target_logits - largest).exp() * (scale / normaliser) - scale
-        d_logits = probabilities.to(dtype).scatter_(-1, target_index, d_targets.to(dtype))  # or autocast casts twice
+        d_logits = probabilities.to(dtype).scatter_(-1, target_index, d_targets.to(dtype))  # cast once, not per matmul
         into.hidden.copy_(F.linear(d_logits, weight.t()))
         into.weight.add_(F.linear(d_logits.t(), hidden.t()))
         return nats * scale

@@ -1,8 +1,8 @@
 """Chooses the library that multiplies fp32 matrices on a CPU.
 
-torch uses Intel's MKL, which runs at half speed on AMD's Zen 4 and 5. torch also includes oneDNN, which does not. The
-setting `fp32_precision = "bf16"` sends matmuls to oneDNN, and *allows* it to round their inputs to bf16. oneDNN does
-round on processors with AMX, but keeps fp32 on Zen 4 and 5.
+torch uses Intel's MKL, which runs at half speed on AMD's Zen 4 and 5. torch also includes oneDNN, which runs at full
+speed there. The setting `fp32_precision = "bf16"` sends matmuls to oneDNN, and *allows* it to round their inputs to
+bf16. oneDNN does round on processors with AMX, but keeps fp32 on Zen 4 and 5.
 """
 
 from collections.abc import Iterator
@@ -31,7 +31,10 @@ def fastest_fp32_matmul() -> Iterator[None]:
 
 
 def compiles_each_shape(x: torch.Tensor) -> bool:
-    """Whether matmuls of x run on oneDNN, whose code generation per new shape takes longer than a small matmul."""
+    """Whether matmuls of x run on oneDNN.
+
+    oneDNN generates code for each new shape, which takes longer than a small matmul itself.
+    """
     if x.device.type != "cpu":
         return False
     return x.dtype == torch.bfloat16 or _SETTINGS.fp32_precision == "bf16"

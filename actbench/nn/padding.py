@@ -41,7 +41,7 @@ class Padding:
         return padded.index_copy(0, flat_indices, x[: self._n_tokens]).unflatten(0, self.attention_mask.shape)
 
     def dropout_indices(self, n_heads: int, n_queries: int) -> Tensor:
-        """Returns dropout's index of the first element in each row of attention weights: (B H M,).
+        """Returns the `row_offsets` (B H M,) for `Dropout`: the index at which each row of attention weights starts.
 
         Weights are indexed as if T were the maximum length, so that dropout does not depend on the padding.
         """

@@ -95,8 +95,8 @@ def _widths(model: Any) -> list[int]:
 def _flops_per_token(config: BertSection | GptSection, model: nn.Module, length: int) -> float:
     """Counts training FLOPs per token: 6 per weight, 12 T D per attention layer (Chowdhery et al. 2022, appendix B).
 
-    Only weight matrices count, and only a token's active experts. BERT's head, and its last block except for the qkv
-    projection, run at masked positions only; its pooler is unused in pre-training.
+    Only weight matrices count, and only a token's active experts. In BERT, the head and the last block run only at
+    masked positions, although that block's qkv projection runs at all positions. The pooler is unused in pre-training.
     """
     attention = 12.0 * _keys_per_query(config, length) * config.d_model
     weights = matrices(model, config)

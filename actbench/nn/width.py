@@ -1,7 +1,9 @@
 """Chooses feed-forward widths so that blocks with different activations match in parameters or FLOPs.
 
-D is the model's width, and F a block's inner width. A block has two linear layers, D -> F and F -> D, and a third, D ->
-F, if its activation is gated.
+D is the model's width, and F a block's inner width. A block has two linear layers, D -> F and F -> D. If its activation
+is gated, it has a second D -> F layer.
+
+A "slot", or site, is a place in the model that has an activation: a layer, or BERT's pooler.
 """
 
 import bisect
@@ -83,8 +85,9 @@ def _in_slot(problem: Problem, slot: str) -> Problem:
 def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
     """Returns the width F at which the block best matches the parameters, or FLOPs, of a GELU block of width d_ff.
 
-    F is either d_ff, or a multiple of both 64 (8, if 64 could be off by more than 1%) and the number of channel groups
-    that share coefficients. Raises BadInput if the activation cannot be built.
+    F is either d_ff, or is rounded to a multiple of 64. If that rounding could be off by more than 1%, a multiple of 8
+    is used instead. F is also a multiple of the number of channel groups that share coefficients. Raises BadInput if
+    the activation cannot be built.
     """
     if config.ffn_width == "fixed":
         return config.d_ff
@@ -140,7 +143,10 @@ def _refine_width(width: int, excess: Callable[[int], float], config: BertSectio
 
 
 def block_tolerance(config: BertSection | GptSection) -> float:
-    """Returns the relative size mismatch allowed for a custom block: what rounding to 8 can cause for SwiGLU."""
+    """Returns the relative size mismatch allowed for a custom block.
+
+    This is the mismatch that SwiGLU can have when its width is rounded to a multiple of 8, but at least 1%.
+    """
     return max(0.01, 6 / config.d_ff)
 
 
@@ -175,7 +181,7 @@ def _with_resize_option(config: BertSection | GptSection, spec: Spec, resize: bo
 def needs_resizing(config: BertSection | GptSection, spec: ActivationSpec) -> bool:
     """Whether a custom block matches GELU's cost only if its default sizes are overridden.
 
-    False if the options already decide this.
+    Returns False if the block's options already say whether to resize it.
     """
     if not spec.is_block or config.ffn_width == "fixed" or spec.options.keys() & {RESIZE, AS_RELEASED}:
         return False
@@ -222,7 +228,7 @@ def flops(config: BertSection | GptSection, spec: ActivationSpec, width: int) ->
 
 
 def matrices(model: nn.Module, config: BertSection | GptSection) -> dict[str, int]:
-    """Returns the number of elements in every weight matrix, by name. For experts, only those active per token."""
+    """Returns the number of elements in every weight matrix, by name. Only a token's active experts are counted."""
     counts = {}
     for name, module in model.named_modules():
         if isinstance(module, ExpertLinear):

@@ -34,7 +34,7 @@ def claims_on_added(added: Collection[str], stated: Sequence[Claim], comparison_
 
 
 def namesake_notes(comparison_set: ComparisonSet, files: Mapping[str, str]) -> list[str]:
-    """Returns a note with the file behind each label, for functions of the same name in different files."""
+    """For functions that share a name, returns notes that say which file each label refers to."""
     namesakes = [variant for cohort in comparison_set.cohorts for variant in cohort.variants if variant.has_namesake]
     known = [variant for variant in namesakes if variant.first.activation in files]
     return list(dict.fromkeys(f"{variant.label} is {files[variant.first.activation]}." for variant in known))

@@ -1,4 +1,8 @@
-"""Tables and figure for fits of smooth functions: how fast the error falls as the network grows."""
+"""Tables and a figure of approximation rates.
+
+One-hidden-layer networks are fitted to smooth target functions. The results show how fast the error falls as the
+network grows.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict

@@ -2,6 +2,8 @@
 
 Problems that could make a verdict wrong are not handled here, because the analysis then gives no verdict at all. See
 analysis/observations.py.
+
+A cohort is a group of runs that differ only in activation and seeds. A variant is a cohort's runs with one activation.
 """
 
 from collections import Counter
@@ -114,7 +116,7 @@ def _has_builtin_text(recipe: Recipe) -> bool:
 
 
 def _task_data(runs: Sequence[Run]) -> Iterator[str]:
-    """Yields caveats on synthetic, subsampled or truncated task data, and on model selection by the reported set."""
+    """Yields caveats on synthetic, subsampled or truncated task data, and on epochs selected on the reported data."""
     tuned = [run for run in runs if run.measure == "finetune"]
     transfers = [run for run in runs if run.measure == "transfer"]
     zero_shot = [run for run in runs if run.measure == "zero-shot"]
@@ -177,7 +179,7 @@ def _tasks(runs: Iterable[Run]) -> str:
 
 
 def _subset_size(run: Run) -> str:
-    """Describes how many of a task's items, and of BLiMP's paradigms, a zero-shot run was scored on."""
+    """Describes how many items a zero-shot run was scored on and, for BLiMP, how many paradigms."""
     data = run.info["data"]
     paradigms = f", {data['paradigms']} of {data['of_paradigms']} paradigms" if "paradigms" in data else ""
     of = "items" if data["of"] is None else f"of {data['of']:,}"
@@ -238,7 +240,7 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
     """Yields a caveat if the compared runs used different masks for attention dropout."""
 
     def fused_splits(run: Run) -> int:
-        """The number of processes times splits of a micro-batch if the fused kernel drew the masks, else 0."""
+        """Returns processes × micro-batch splits if the fused kernel drew the dropout masks, and 0 otherwise."""
         hardware = run.info["hardware"]
         parts = hardware.get("devices", 1) * hardware.get("nodes", 1) * hardware.get("pieces", 1)
         return parts if hardware.get("fused_dropout") else 0

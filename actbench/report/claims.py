@@ -89,9 +89,10 @@ class ClaimRow(NamedTuple):
 class ClaimText:
     """A claim and its verdict as text for the report. `data` holds the same as JSON data.
 
-    `tested` states exactly what was tested, and the claim's date if it was stated before the first run finished.
-    `meaning` explains the verdict. If the claim has a single measured difference, `brief` is `meaning` with that
-    difference in place of the first sentence. `cautions` are the sentences of `meaning` that qualify the verdict.
+    `tested` says exactly what was tested. It includes the claim's date if the claim was stated before the first run
+    finished. `meaning` explains the verdict. `brief` is the same text, but if the claim has a single measured
+    difference, that difference replaces the first sentence. `cautions` are the sentences of `meaning` that qualify the
+    verdict.
 
     `retention_notes` say how much of each gain in the short runs remains in the long runs. `has_one_length` is true if
     some difference was measured at only one training length, so that it could be an early gain that fades.
@@ -126,8 +127,9 @@ def claim_text(
 ) -> ClaimText:
     """Judges a claim and returns the verdict as text.
 
-    `statements` tell when the claim was stated, if that is known. `not_begun` is the number of runs that have not
-    started. `is_added` marks a claim that the report generated for a function of `--add`, and that nobody stated.
+    `statements` are dated snapshots of the study's claims, which show when this one was stated. `not_begun` is the
+    number of runs that have not started. `is_added` marks a claim that nobody stated: the report generated it for a
+    function given with `--add`.
     """
     verdict, results = judge(claim, comparison_set, means)
     claimed = evidence(claim, comparison_set)
@@ -224,7 +226,7 @@ def _compared_with_paper(findings: Sequence[ClaimFinding]) -> list[str]:
 
 
 def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
-    """Returns notes on the tasks in a mean, and on the subsets of training examples that the pairs share."""
+    """Returns notes on which tasks a mean covers, and on training subsets that several pairs of runs share."""
     sentences, cohorts = [], []
     for comparison in claimed:
         parts = [comparison.cohort]
@@ -251,7 +253,7 @@ def _scope(claimed: Sequence[Comparison]) -> list[str]:
 
 
 def _within_margin(claim: Claim, claimed: Sequence[Comparison]) -> list[str]:
-    """Returns a sentence for each difference smaller than the margin, which the claim's verdict does not show."""
+    """Returns a sentence for each difference smaller than the margin, because the verdict alone does not say so."""
     sentences = []
     for comparison in filter(claim.is_about, claimed):
         finding = comparison.finding

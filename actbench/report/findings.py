@@ -116,7 +116,7 @@ def _without_baseline(comparisons: Sequence[Comparison], baseline: str) -> Itera
 
 
 def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
-    """Yields a sentence for each task, or pre-training, where all runs of an activation failed or are unfinished."""
+    """Yields a sentence wherever all runs of an activation failed or are unfinished, in pre-training or on a task."""
     one_per_cohort = {comparison.cohort: comparison for comparison in comparisons}
     for cohort, comparison in one_per_cohort.items():
         if cohort.unfinished and not isinstance(cohort, Suite):

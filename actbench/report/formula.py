@@ -83,7 +83,7 @@ class Formulas:
         write_text(path, self.source())
 
     def table(self) -> Table:
-        """Returns a table with the fitted formula and the error of each function family, the best first."""
+        """Returns a table with a row per function family: its fitted formula and its error. The best fit is first."""
         columns = [text("family"), text("formula", "expression"), number("error", show=_percent)]
         title = f"Fits to {plural(len(self.layers), 'learned function')} of {plural(len(self.runs), 'run')}"
         return Table.of("formulas", title, columns, map(asdict, self.families), self.notes())

@@ -1,4 +1,7 @@
-"""The tables and figures of `actbench analyze`, which inspects trained models, and the table of activation shapes."""
+"""The tables and figures of `actbench analyze`, which inspects trained models, and the table of activation shapes.
+
+A variant is the runs of one activation, one per seed. A "slot" is the name of an activation site, such as "layers.0".
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -24,12 +27,12 @@ from actbench.store.findings import ActivityFindings, RankFindings, SimilarityFi
 T = TypeVar("T")
 Variants = Mapping[str, Variant]  # runs of one analysis, by the name to show
 Colours = Mapping[str, str]
-Quantities = dict[tuple[str, ...], dict[str, float]]  # by (slot,), or for the rank by (slot, matrix)
+Quantities = dict[tuple[str, ...], dict[str, float]]  # keyed by (slot,), or by (slot, matrix) in the rank analysis
 
 AUTOSCALED = ("cosine", "stable_rank", "effective_rank_of_random")  # other y axes start at zero
 SIDES: Final = ("inputs", "outputs")
 MATRICES = ("in", "gate", "out")  # in the order in which a block applies them
-MAX_HISTOGRAMS, MAX_MAPS = 12, 24  # limits on the layers (evenly spaced) and on the variants that are drawn
+MAX_HISTOGRAMS, MAX_MAPS = 12, 24  # the most layers (evenly spaced) and the most variants that a figure shows
 BAND = "Lines are means over seeds; bands span the lowest to the highest seed."
 
 
@@ -41,7 +44,7 @@ class Analysis(NamedTuple):
     columns: Sequence[Column]
     note: str
     panels: Mapping[str, str]  # the quantities that `plot_by_depth` draws, with their titles
-    figures: Mapping[str, tuple[Callable[[Variants, Colours, Path], None], str]]  # with captions, by file name suffix
+    figures: Mapping[str, tuple[Callable[[Variants, Colours, Path], None], str]]  # file suffix -> (plot, caption)
 
 
 def named_apart(analyses: Iterable[Run], model_names: Mapping[str, str]) -> dict[str, Variant]:
@@ -119,7 +122,7 @@ def plot_by_depth(variants: Variants, colour_of: Colours, path: Path) -> None:
     """Draws an analysis' quantities by layer: one line per variant, with the range of its seeds as a band."""
     analysis = ANALYSES[_analysis_of(variants)]
     seeds_of = {name: list(map(analysis.quantities, variant.runs.values())) for name, variant in variants.items()}
-    # The rank has a panel for each matrix. The other analyses have one panel, for the matrix ().
+    # The rank analysis has a panel for each matrix. The other analyses have no matrices, so they use the empty key ().
     present = {place[1:] for seeds in seeds_of.values() for place in seeds[0]}
     matrices: list[tuple[str, ...]] = [(name,) for name in MATRICES if (name,) in present]
     panels = []
@@ -370,9 +373,9 @@ def plot_rank_history(history: Sequence[Mapping[str, object]], runs: Sequence[Ru
 
 
 def shapes_table(models: Sequence[ModelCurves], slots: Sequence[str] | None = None) -> Table:
-    """Returns a row that describes the activation's curve for each model and layer, or only for those in `slots`.
+    """Returns a table that describes the activation's curve, with a row for each model and layer.
 
-    Raises BadInput if no model has one of the `slots`.
+    If `slots` is given, only those layers are included. Raises BadInput if no model has one of the `slots`.
     """
     slots = chosen_slots(models, slots)
     rows = [_shape_row(model, slot) for model in models for slot in slots if slot in model.slots]

@@ -1,4 +1,8 @@
-"""Writes the methods paragraph of a paper from the runs, as Markdown and as LaTeX."""
+"""Writes the methods paragraph of a paper from the runs, as Markdown and as LaTeX.
+
+A cohort is a group of runs that differ only in activation and seeds. A variant is a cohort's runs with one activation.
+Each model in the paragraph is one cohort.
+"""
 
 import math
 import re

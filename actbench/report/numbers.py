@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from actbench.analysis.statistics import Difference
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
-SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding error, shown as zero
+SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more than MAX_DIGITS decimals is rounding error, shown as zero
 MORE_DIGITS = 3  # the most decimals that a whole column gains because one of its values is small
 
 
@@ -18,7 +18,7 @@ class NumberFormat(NamedTuple):
 
     unit: str
     digits: int  # in tables; sentences and figures have one fewer
-    better: int  # the sign of an improvement; 0 if neither direction is one
+    better: int  # +1 if higher is better, -1 if lower is better, 0 if neither
 
     def with_unit(self, amount: str) -> str:
         return f"{amount} {self.unit}".rstrip()
@@ -61,7 +61,7 @@ def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
 class Rounded(str):
     """Formatted numbers that keep their values, so that a column can reformat them with equal decimals.
 
-    `digits` is larger than `usual` if the numbers are small.
+    `usual` is the default number of decimals. `digits` is the number shown, which is larger if the numbers are small.
     """
 
     template: str  # as in "{} ± {}"
@@ -88,7 +88,10 @@ class Bold(str):
 
 
 def digits_of_width(width: float) -> int:
-    """Returns the decimals that show an interval's width to two significant digits (one, if the first is 3 to 9)."""
+    """Returns the number of decimals needed to show an interval's width.
+
+    The width gets two significant digits if its leading digit is 1 or 2, and one significant digit otherwise.
+    """
     exponent = math.floor(math.log10(width))
     return min(MAX_DIGITS, max(0, -exponent + (width < 3 * 10**exponent)))
 
@@ -111,7 +114,7 @@ def with_equal_digits(column: Sequence[str]) -> list[str]:
 
 
 def with_mark(cell: str, mark: str) -> str:
-    """Appends a mark, such as a dagger. A `Rounded` cell stays one, so its column can still reformat it."""
+    """Appends a mark, such as a dagger. A `Rounded` cell keeps its type, so its column can still reformat it."""
     if isinstance(cell, Rounded):
         return Rounded.of(cell.template + mark, cell.numbers, cell.usual, cell.digits, cell.sign)
     return cell + mark

@@ -54,7 +54,8 @@ MAIN_BYTES = 6000  # size limit of the Markdown before its appendix
 class StudyText:
     """The title, introduction, claims and comparisons of a study. An empty line in `about` starts a paragraph.
 
-    `statements` are the history of its claims and comparisons, oldest first; empty where it is not known.
+    `statements` are dated snapshots of the study's claims and comparisons, oldest first. There are none if that history
+    is unknown.
     """
 
     title: str
@@ -129,8 +130,9 @@ def write_report(
     if none of the runs is finished.
 
     `chosen` are the grid-searched keys: fine-tuning settings (see analysis/grids.py) and recipe keys. `tried` holds the
-    tuning runs of the recipe keys. `fitted` are fits of smooth functions. `shorter` are the baseline's runs on a
-    smaller budget, which convert a difference into its equivalent in training tokens.
+    tuning runs of the recipe keys. `fitted` holds the errors of small networks that were fitted to smooth functions
+    (see analysis/approximation.py). `shorter` are the baseline's runs on a smaller budget, which are used to convert a
+    loss difference into its equivalent in training tokens.
     """
     runs = sorted(runs, key=_order)
     finished = [run for run in runs if run.status == "finished"]
@@ -240,7 +242,7 @@ def _not_started(n_runs: int, comparison_set: ComparisonSet) -> list[str]:
 
 
 def _write_tables(tables: Sequence[Table], folder: Path, context: Sequence[str]) -> list[str]:
-    """Writes each table as CSV and, unless it only lists runs, as LaTeX. Returns the file names.
+    """Writes each table as CSV and, except for the provenance tables, as LaTeX. Returns the file names.
 
     The LaTeX also gets the notes in `context`, because a table in a paper is read without the rest of the report.
     """

@@ -1,4 +1,7 @@
-"""The names that a report uses for each quantity, and its sentences on control models."""
+"""The names that a report uses for each quantity, and the report's sentences on control models.
+
+A control is the baseline model trained for less time. A metric that cannot distinguish the two gets no verdict.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -12,7 +15,7 @@ from actbench.report.numbers import LOSS, SCORE, NumberFormat, difference_cell, 
 
 
 class Wording(NamedTuple):
-    """How a quantity is named in a sentence and in a table's title, its number format, and its definition."""
+    """A quantity's name in a sentence (`noun`), its name in a table's title, its number format and its definition."""
 
     noun: str
     title: str

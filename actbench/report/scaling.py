@@ -1,4 +1,7 @@
-"""Reports how a loss difference changes with model size. All commands share this sentence, table and figure."""
+"""Reports how a loss difference changes with model size, as a sentence, a table and a figure that all commands share.
+
+A trend is the difference between one activation and its baseline, measured at several model sizes.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path

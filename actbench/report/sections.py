@@ -1,4 +1,7 @@
-"""Builds the sections of a report: its tables, and the figure files that the HTML and the Markdown share."""
+"""Builds the sections of a report: its tables, and the figure files that the HTML and the Markdown share.
+
+A cohort is a group of runs that differ only in activation and seeds. A variant is a cohort's runs with one activation.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -62,7 +65,7 @@ DIFFERENCES_CAPTION = (
 
 @dataclass(frozen=True)
 class Picture:
-    """A figure of the report: a file under figures/ or, in `problem`, the reason why it could not be drawn.
+    """A figure of the report, stored as a file under figures/. If it could not be drawn, `problem` says why.
 
     `chart` is the data of an interactive chart that replaces the figure on the HTML page. If `detail` is true, the page
     shows the figure collapsed.
@@ -117,7 +120,7 @@ class Contents:
         return self._draw("evidence", "Your runs among ours", EVIDENCE_CAPTION, plot)
 
     def learned(self) -> Picture | None:
-        """Draws the first few learnable activations after pre-training: the user's own first, then RAF, then others."""
+        """Draws up to MAX_LEARNED activations as learned in pre-training: the user's own, then RAF, then others."""
         runs: list[tuple[str, Run]] = []
         n_models = len({comparison.cohort for comparison in self.comparison_set.pretraining})
         for comparison in self.comparison_set.pretraining:
@@ -257,7 +260,7 @@ class Contents:
             yield self._draw(f"{slug(model)}-{name}", title, " ".join([caption, *other_baselines]), plot, detail=True)
 
     def _activations(self, cohort: Cohort) -> Iterator[Picture]:
-        """Yields a figure for each learnable activation of a model, by layer, from the run with the lowest seed."""
+        """Yields a figure with a panel per layer for each learnable activation, from the run with the lowest seed."""
         runs = {variant.label: variant.first for variant in cohort.variants if coefficients_learn(variant.first)}
         model = " ".join(cohort.title)
         for label, run in runs.items():

@@ -1,4 +1,4 @@
-"""Wraps actbench's GPTs as a model for lm-evaluation-harness 0.4 (extra `eval`), and scores its tasks with them."""
+"""Wraps a GPT as a model for lm-evaluation-harness 0.4 (the `eval` extra), and scores it on the harness' tasks."""
 
 import contextlib
 import os
@@ -138,10 +138,10 @@ def check_name(name: str) -> None:
 
 
 def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, Any]]:
-    """Scores a task zero-shot. Returns the run's summary, and metadata of the items.
+    """Scores a task zero-shot. Returns the run's summary and the items' metadata.
 
-    Raises BadInput as `_load` does, and for tasks that the harness rejects as multimodal or unsafe; RunFailed for a
-    task that reports none of the metrics in HEADLINES.
+    Raises BadInput if `_load` fails, or if the harness rejects the task as multimodal or unsafe. Raises RunFailed if
+    the task reports none of the metrics in HEADLINES.
     """
     _seed()
     name = IN_HARNESS.get(task.name, task.name)
@@ -171,7 +171,10 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
 
 
 def _summary_with_bits(name: str, tasks: dict[str, Any], output: dict[str, Any], items: int) -> Summary:
-    """Summarises the harness' results, adding bits per byte, and the main metric if it is missing, as for MMLU."""
+    """Summarises the harness' results and adds bits per byte.
+
+    Also computes the task's main metric if the harness does not report it, as is the case for MMLU.
+    """
     results = output["results"].get(name, {})
     scored = scored_items(name, tasks, output["samples"])
     if scored is None:
@@ -243,7 +246,7 @@ def _seed() -> None:
 
 
 def _load(name: str) -> Any:
-    """Loads a task or a group. Raises BadInput for a missing data set, and a group without an aggregate metric."""
+    """Loads a task or a group. Raises BadInput if a data set is missing, or if a group has no aggregate metric."""
     try:
         loaded = manager().load([name])
     except Exception as error:  # every data set's loader raises its own

@@ -1,4 +1,4 @@
-"""Converts the samples that lm-evaluation-harness logs to items, to compute metrics that it does not report."""
+"""Converts lm-evaluation-harness' logged samples into `Item`s, to compute metrics that the harness lacks."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -20,7 +20,10 @@ def each_once(samples: Mapping[str, Sequence[Sample]]) -> Iterator[tuple[str, Sa
 def scored_items(
     name: str, tasks: Mapping[str, Any], samples: Mapping[str, Sequence[Sample]]
 ) -> tuple[RequestTask, list[list[Score]]] | None:
-    """Returns the harness' tasks merged into one, and its scores. None unless each item has one right answer."""
+    """Merges the harness' tasks into one task, and returns it with the scores of each item.
+
+    Returns None unless every item has exactly one right answer.
+    """
     items = []
     scores = []
     for task_name, sample in each_once(samples):

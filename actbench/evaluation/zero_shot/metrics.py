@@ -26,9 +26,9 @@ def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
 
     acc counts an item if its likeliest continuation is correct or, in a last-word task, if greedy decoding produces the
     word. acc_norm divides log-likelihoods by the continuation's length in characters, and acc_bytes by its length in
-    UTF-8 bytes. Minimal-pair tasks report the mean over paradigms, and each of the `paradigms`. Last-word tasks also
-    report whole-word `perplexity`, or None on overflow. `bits_per_byte` is not a fraction, so it is a separate key
-    outside `scores`.
+    UTF-8 bytes. Minimal-pair tasks report the mean accuracy over paradigms, and list each paradigm's accuracy under
+    `paradigms`. Last-word tasks also report whole-word `perplexity`, or None on overflow. `bits_per_byte` is not a
+    fraction, so it is a separate key outside `scores`.
     """
     lengths = LENGTHS if task.kind == "choice" else {"acc": LENGTHS["acc"]}
     accuracies: dict[str, float] = {}
@@ -62,7 +62,7 @@ def bits_per_byte(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summa
 
 
 def gives_one_answer(task: RequestTask, scores: Sequence[Sequence[Score]]) -> bool:
-    """Whether the likeliest continuation is always the same text, such as "yes", although the right one is not."""
+    """Whether the model picks the same answer, such as "yes", for every item, although the right answer varies."""
     length = LENGTHS[task.headline]
     chosen, right = set(), set()
     for item, item_scores in zip(task.items, scores, strict=True):
@@ -74,7 +74,7 @@ def gives_one_answer(task: RequestTask, scores: Sequence[Sequence[Score]]) -> bo
 def _correct_by_group(
     task: RequestTask, scores: Sequence[Sequence[Score]], length: Callable[[str], int]
 ) -> dict[str, list[float]]:
-    """Returns 1 for each correct item and 0 for the others: in one group, or in one for each BLiMP paradigm."""
+    """Returns 1 or 0 per item (correct or not), grouped by BLiMP paradigm. Other tasks have a single group."""
     groups: dict[str, list[float]] = {}
     for item, item_scores in zip(task.items, scores, strict=True):
         if task.kind == "last word":

@@ -46,7 +46,11 @@ class Scorer:
     """
 
     def __init__(self, run: Run, model: Any, batch_size: int, literal_end: bool | None = None):
-        """`model` is the run's model. For `literal_end`, see Text. Raises BadInput unless the run is a finished GPT."""
+        """`model` is the run's model. Raises BadInput unless the run is a finished GPT.
+
+        If `literal_end` is true, an end-of-text token that is spelt out in a text is read as ordinary text. None means
+        the setting used in training.
+        """
         self.length = check_decoder(run).recipe.context_length
         self.model: Gpt = model.eval()
         self.batch_size = batch_size
@@ -116,8 +120,8 @@ class Scorer:
     def score(self, requests: Sequence[Request]) -> list[tuple[float, bool]]:
         """Returns each continuation's log-likelihood in nats, and whether greedy decoding gives it token by token.
 
-        Windows with identical inputs, such as an item's one-token answers, share a row. Raises RunFailed for a
-        non-finite log-likelihood.
+        Each request is split into windows (see `windows_of`). Windows with identical inputs, such as an item's
+        one-token answers, share a row of the batch. Raises RunFailed for a non-finite log-likelihood.
         """
         by_inputs: dict[tuple[int, ...], list[tuple[int, list[int]]]] = defaultdict(list)  # (request, targets)
         for number, request in enumerate(requests):
@@ -179,7 +183,7 @@ class Scorer:
 
 
 def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...], list[int]]]:
-    """Yields the request as inputs of at most `length` tokens, each with the tokens to score after its last inputs.
+    """Splits a request into windows: at most `length` input tokens, and the targets for their last positions.
 
     If the continuation fits, there is one window with a left-truncated context. Otherwise these are rolling windows, as
     in lm-evaluation-harness: the first has one token of context, and the last is as long as the others.

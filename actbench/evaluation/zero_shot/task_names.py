@@ -1,15 +1,19 @@
-"""The zero-shot tasks that work without lm-evaluation-harness, and a reference to a task of the harness."""
+"""The zero-shot tasks that work without lm-evaluation-harness, and a class that names a harness task."""
 
 from dataclasses import dataclass
 
 from actbench.data.tasks.requests import BLIMP
 
-LOCAL = ("piqa", "arc_easy", "sciq", "boolq", "lambada", BLIMP)  # with --data, never taken from the harness
+# With --data, these tasks are always read from local files, never from the harness.
+LOCAL = ("piqa", "arc_easy", "sciq", "boolq", "lambada", BLIMP)
 
 
 @dataclass(frozen=True)
 class HarnessTask:
-    """A task of lm-evaluation-harness, by its name in the harness. `limit` keeps only the first items; None, all."""
+    """A task of lm-evaluation-harness, by its name in the harness.
+
+    Only the first `limit` items are scored, or all items if `limit` is None.
+    """
 
     name: str
     limit: int | None

@@ -1,6 +1,7 @@
 """A mixture of experts that replaces a feed-forward block, as in OLMoE (Muennighoff et al. 2024, arXiv 2409.02060).
 
-Every token goes to K of E experts. Rows are sorted by expert, so that none has to be dropped or padded.
+Every token goes to K of E experts, and is copied into one row for each of them. The rows are sorted by expert, so that
+no token has to be dropped and no padding is needed.
 
 Shapes: N tokens, D model width, F an expert's width, E experts, K experts per token, R = N K rows,
 I inputs and O outputs of a linear layer.
@@ -104,7 +105,10 @@ def _uncompiled(function: Function) -> Function:
 
 
 class _Permute(torch.autograd.Function):
-    """x[order], with a backward pass that gathers by the inverse permutation `places`. torch's adds rows one by one."""
+    """Computes x[order]. The backward pass gathers by the inverse permutation `places`.
+
+    torch's own backward pass for indexing would add the rows one by one.
+    """
 
     @staticmethod
     def forward(ctx: Any, x: Tensor, order: Tensor, places: Tensor) -> Tensor:
@@ -188,10 +192,10 @@ grouped_linear.register_autograd(_backward, setup_context=_save_inputs)
 
 
 def _groups(x: Tensor, ends: Tensor) -> Iterator[tuple[slice, slice, int]]:
-    """Yields, per expert, its rows of x (R, I), a wider range to multiply, and the offset of its rows in that range.
+    """Yields (rows, wider, offset) for each expert.
 
-    Where each new matmul shape is costly, the range is extended into neighbouring rows until its length is a multiple
-    of ROWS.
+    `rows` is the expert's slice of x (R, I). `wider` is the slice to multiply, and contains `rows` at `offset`. If each
+    new matmul shape is costly, `wider` extends into neighbouring rows until its length is a multiple of ROWS.
     """
     multiple = ROWS if compiles_each_shape(x) else 1
     for begin, end in pairwise([0, *ends.tolist()]):

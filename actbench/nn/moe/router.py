@@ -72,13 +72,15 @@ def with_router_losses(
 ) -> tuple[Tensor, list[Tensor]]:
     """Adds the weighted losses of a model's routers to the loss of its last forward pass.
 
-    Also returns the ROUTER_LOSSES as means over the routers, unweighted and detached; none without routers. They are
-    defined as in megablocks, with which OLMoE was trained. load_balance (Fedus et al. 2021, arXiv 2101.03961) is
+    Also returns a list of the ROUTER_LOSSES, averaged over the routers, unweighted and detached. The list is empty if
+    the model has no routers.
+
+    The losses are defined as in megablocks, which trained OLMoE. load_balance (Fedus et al. 2021, arXiv 2101.03961) is
     E sum_e f_e p_e, with f_e the load of expert e and p_e its mean probability: 1 for equal loads, at most E. router_z
     (Zoph et al. 2022, arXiv 2202.08906) is the mean squared logsumexp of the logits.
 
-    The load must be that of the whole batch: `average` averages it across processes or, with micro-batches, `loads`
-    supplies it per router.
+    The load must be measured over the whole batch. With several processes, `average` averages it across them. With
+    micro-batches, the caller passes each router's load in `loads`.
     """
     decisions = take_decisions(model)
     if not decisions:
@@ -143,7 +145,7 @@ def layer_statistics(sums: Tensor) -> dict[str, Any]:
 
 
 def model_statistics(layers: list[dict[str, Any]]) -> dict[str, Any]:
-    """Aggregates all layers' statistics as JSON data. `busiest_expert` is the largest load over the uniform load."""
+    """Aggregates all layers' statistics as JSON data. `busiest_expert` is the largest load / the uniform load."""
     return {
         **{key: fmean(layer[key] for layer in layers) for key in (*ROUTER_LOSSES, "router_entropy")},
         "busiest_expert": max(max(layer["load"]) * len(layer["load"]) for layer in layers),

@@ -1,4 +1,7 @@
-"""Figures of learned activations, as in RAFT's paper: their curves, and the distances between them."""
+"""Figures of learned activations, as in RAFT's paper: their curves, and the distances between them.
+
+A "slot" is the name of an activation site, such as "layers.0" or "pooler".
+"""
 
 import io
 import re
@@ -40,7 +43,9 @@ Measure = Callable[[Sequence[ModelCurves], Sequence[str]], list[HeatMap]]  # (mo
 
 
 def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
-    """Draws a panel for each layer, or only for `slots`: every model's curve, initial curve (dotted) and inputs.
+    """Draws a panel for each layer, or only for `slots`.
+
+    A panel shows each model's curve, its initial curve (dotted), and a histogram of its inputs.
 
     Raises BadInput if no model has one of the `slots`.
     """
@@ -62,7 +67,10 @@ def plot_by_model(models: Sequence[ModelCurves], path: Path, slots: Sequence[str
 
 
 def plot_shapes(models: Sequence[ModelCurves], path: Path) -> None:
-    """Like `plot_by_model`, but two panels wide. Each has its own y axis, because a cubic would flatten the rest."""
+    """Like `plot_by_model`, but with two panels per row.
+
+    Each panel has its own y axis, because on a shared axis a cubic function would make the other curves look flat.
+    """
     slots = chosen_slots(models, None)
     save(line_figure([panel for model in models for panel in _model_panels([model], slots)], per_row=2), path)
 
@@ -223,7 +231,10 @@ def _y_limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, 
 
 
 def _y_range(models: Sequence[ModelCurves], slots: Sequence[str]) -> AxisLimits:
-    """Returns limits that show the curves where 99% of the inputs fall; elsewhere, only within TYPICAL_RANGE."""
+    """Returns y limits that show each curve in full over the range that holds 99% of its inputs.
+
+    Outside that range, a curve can widen the limits only as far as TYPICAL_RANGE.
+    """
     curves = [model.slots[slot] for model in models for slot in slots if slot in model.slots]
     where_inputs_fall = [y[_input_range(curve)] for curve in curves for y in curve.channels or [curve.final]]
     elsewhere = [curve.final.clip(*TYPICAL_RANGE) for curve in curves]

@@ -1,4 +1,7 @@
-"""A figure and a table of how the coefficients of learnable activations changed over training."""
+"""A figure and a table of how the coefficients of learnable activations changed over training.
+
+A variant is the runs of one activation, one per seed. A "slot" is the name of an activation site, such as "layers.0".
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -118,7 +121,8 @@ def _trajectories_of(variant: str, run: Run) -> Iterator[Trajectory]:
 def _set_size(logged: Any, has_several_sets: bool, width: int | None) -> int:
     """Returns the number of coefficients in one set of a logged parameter.
 
-    A set is the coefficients of one function. The sets lie along the parameter's first axis, or along its channels.
+    A set holds the coefficients of one function. If each channel or group has its own function, the parameter holds
+    several sets, stacked along its first axis or along its channel axis.
     """
     if isinstance(logged, Mapping):
         return 1

@@ -41,9 +41,10 @@ MAX_SHADES = 3  # the most shades of one colour that a reader can distinguish
 
 
 def colours(names: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Maps each (label, activation) to a colour. An activation's further labels get lighter shades of its colour.
+    """Returns a colour for each label, given pairs of (label, activation).
 
-    A label without an activation gets the next colour of the palette.
+    If several labels have the same activation, the first gets its colour and the others get lighter shades. A label
+    without an activation gets the next colour of the palette.
     """
     labels_of: dict[str, list[str]] = {}
     for label, activation in sorted(set(names), key=lambda pair: (len(pair[0]), pair)):

@@ -84,7 +84,7 @@ def also_as_pdf() -> Iterator[None]:
 def save(figure: Figure, path: Path) -> None:
     """Writes the figure in its suffix's format, atomically; the same figure gives the same bytes.
 
-    Raises BadInput for a suffix other than svg, png or pdf, and so does every function that draws a figure.
+    Raises BadInput for a suffix other than svg, png or pdf. This applies to every function that draws a figure.
     """
     _write(figure, path)
     if _also_as_pdf.get():
@@ -122,7 +122,7 @@ class Line:
 class LinePanel:
     """Lines on one pair of axes. `log` names the logarithmic axes: "x", "y" or "xy".
 
-    `inputs` are histograms along the x axis: their x are the bins' edges.
+    `inputs` are histograms, drawn along the x axis. The `x` of each histogram holds its bin edges.
     """
 
     title: str
@@ -206,7 +206,7 @@ def heat_figure(
 ) -> Figure:
     """Draws the maps in a grid titled `measure`. The colour scale is clipped at `vmax`.
 
-    `axis_label` says what rows and columns are, where their own labels do not.
+    `axis_label` labels both axes. Use it if the row and column labels do not explain themselves.
     """
     per_row = _per_row(len(maps))
     columns, rows = max(len(heat.columns) for heat in maps), max(len(heat.rows) for heat in maps)

@@ -1,4 +1,7 @@
-"""Figures of results: differences from the baseline, loss curves, and performance profiles over tasks."""
+"""Figures of results: differences from the baseline, loss curves, and performance profiles over tasks.
+
+A cohort is a group of runs that differ only in activation and seeds. A variant is a cohort's runs with one activation.
+"""
 
 import json
 import math
@@ -27,10 +30,10 @@ from actbench.report.spelling import spelled
 from actbench.store import Run
 from actbench.store.rows import Row
 
-MAX_AXIS_RATIO = 3.0  # an axis reaches at most this many times as far as the median interval
+MAX_AXIS_RATIO = 3.0  # error bars are clipped at this multiple of the median interval's extent from zero
 SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # so that tiny differences look tiny
 SKIPPED_FRACTION = 0.2  # the start of training is not drawn: the initial drop would dwarf all differences
-MAX_LABEL = 14  # characters beside a row of a figure that is one column wide
+MAX_LABEL = 14  # the longest row label, in characters, that fits a one-column figure
 MAX_POINTS = 300  # per line of the interactive chart
 MIN_CURVE_POINTS = 6  # a line through fewer validations would suggest a curve that was not measured
 MAX_BANDS = 6  # more would hide each other, and the lines
@@ -142,8 +145,8 @@ def _draw_intervals(axes: Axes, dots: Sequence[Dot], colour_of: Mapping[str, str
 def plot_profiles(variants: Sequence[TaskScores], baseline: str, colour_of: Mapping[str, str], path: Path) -> None:
     """Draws one model's performance profiles, with bands where there are enough seeds for an interval.
 
-    After Agarwal et al. 2021 (arXiv:2108.13264), who normalise each task's scores before pooling them; here each score
-    counts as its gain over the baseline's of the same seed and task.
+    After Agarwal et al. 2021 (arXiv:2108.13264), who normalise each task's scores before pooling them. Here, a score
+    is normalised by subtracting the baseline's score for the same seed and task.
     """
     gains = {variant.label: variant.scores - variant.baseline for variant in variants if variant.baseline is not None}
     values = np.concatenate([[0.0], *(gain.ravel() for gain in gains.values())])
@@ -171,7 +174,7 @@ def plot_curves(
 
     If the runs have only a few validation losses, those are drawn as dots, and the training losses are the thick lines.
     Several seeds of one activation are drawn as their mean, with a band from the lowest to the highest seed. For a
-    single run, the unsmoothed training loss is drawn too. For `chosen`, see `cohorts`.
+    single run, the unsmoothed training loss is drawn too. `chosen` are the grid-searched keys (see `cohorts`).
 
     Raises BadInput if a run is not a pre-training run, or has logged no losses.
     """
@@ -234,7 +237,7 @@ def _paired_curves(comparison: Comparison, kind: LossKind) -> list[Curve]:
 def _validation_dots(colour: str, curves: Sequence[Curve]) -> Line:
     """Returns a dot for each validation, averaged over seeds. The last dot averages each seed's final validation."""
     count = min((len(curve.loss) for curve in curves), default=0)
-    numbers = [*range(count - 1), -1] if count else []  # with a budget in minutes, some seeds have more than others
+    numbers = [*range(count - 1), -1] if count else []  # with a time budget, the number of validations varies
     x = np.array([fmean(curve.spent[number] for curve in curves) for number in numbers])
     y = np.array([fmean(curve.loss[number] for curve in curves) for number in numbers])
     return Line(VALIDATED, colour, x, y, style="none")
@@ -244,7 +247,10 @@ DRAWN_COSTS: tuple[Resource, ...] = ("tokens", "flops")  # wall-clock time depen
 
 
 def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "validation") -> None:
-    """Draws one row per model: each variant's mean loss, seeds in a band, and the baseline's final loss, dashed."""
+    """Draws a row of panels per model, with each variant's mean loss and a band over its seeds.
+
+    A dashed line marks the baseline's final loss.
+    """
     panels = []
     for cohort, of_model in grouped(speedups, lambda speedup: speedup.cohort).items():
         baseline = of_model[0].baseline
@@ -269,10 +275,10 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "val
 def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, object]:
     """Returns the data of the HTML page's interactive chart of a model's losses.
 
-    `lines` describes each activation's mean over seeds, followed by the individual seeds. A line's `of` is the index of
-    its activation. `train` and `validation` each hold the steps, followed by one column per line. Above MAX_POINTS
-    points, training losses are averaged over nearby steps, and validation losses are subsampled. If `few_validations`
-    is true, the chart initially shows the training loss.
+    `lines` describes each activation's mean over seeds, followed by the individual seeds. A line's key "of" is the
+    index of its activation. `train` and `validation` each hold the steps, followed by one column per line. Above
+    MAX_POINTS points, training losses are averaged over nearby steps, and validation losses are subsampled. If
+    `few_validations` is true, the chart initially shows the training loss.
     """
     means, seeds = [], []
     for number, variant in enumerate(cohort.variants):

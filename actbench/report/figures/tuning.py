@@ -21,7 +21,10 @@ CAPTION = (
 
 
 def plot_tuning(grids: Sequence[Sequence[Run]], keys: Sequence[str], colour_of: Mapping[str, str], path: Path) -> None:
-    """Draws a panel for each model, with a line for each of its grids over `keys`, which include a learning rate."""
+    """Draws a panel for each model, with a line for each activation's grid search.
+
+    `grids` holds the runs of each search. `keys` are the recipe keys that vary, and must include a learning rate.
+    """
     key = varied_rate(grids, keys)
     assert key is not None
     finished = [[run for run in grid if run.manifest and _value(run, key)] for grid in grids]
