@@ -2,11 +2,11 @@
 
     actbench pretrain --recipe nano/bert --from hf:bert-base-uncased --set model.activation=raf
 
-The recipe describes a model of its own, but BERT's weights fit only BERT's. So `warm_start_recipe` keeps the recipe's
-corpus, budget and optimiser, and takes the model and the tokenizer from the run that it starts from, its *parent*.
-`--set` may change only what the weights do not depend on. Here that is the activation: RAF is *swapped in* for GELU,
-and is initialised to approximate GELU. `load_initial_weights` then copies all other weights from the parent.
-warm_start_defaults.py decides the learning rates.
+The recipe describes its own model, but BERT's weights fit only BERT's architecture. So `warm_start_recipe` keeps the
+recipe's corpus, budget and optimiser, and takes the model and the tokenizer from the *parent*, the run that training
+starts from. `--set` may change only the model settings that the weights do not depend on. The example changes the
+activation: a rational activation function (RAF) is *swapped in* for GELU, and is initialised to approximate GELU.
+`load_initial_weights` then copies all other weights from the parent. warm_start_defaults.py decides the learning rates.
 """
 
 import json
@@ -58,7 +58,7 @@ EMBEDDINGS = ("tokens.weight", "positions.weight", "head.decoder.weight", "head.
 
 
 def find_start(reference: str, runs: Path) -> Run:
-    """The finished run that `--from` names; a pretrained checkpoint is imported as one. Raises BadInput."""
+    """The finished run that `--from` names; a pretrained checkpoint is first imported as a run. Raises BadInput."""
     if reference.startswith(PREFIX):
         return import_model(plan_checkpoint(reference, (), runs))
     return find_parent(reference, runs)
@@ -147,7 +147,7 @@ def _contradictions(
 ) -> Iterator[Problem]:
     """Yields a problem for each change to the inherited sections that the parent's weights do not allow."""
     model = inherited["model"]
-    same_size: dict[str, Iterable[Any]] = {"d_ff": block_widths, "ffn_width": ["fixed"]}  # other ways to state it
+    same_size: dict[str, Iterable[Any]] = {"d_ff": block_widths, "ffn_width": ["fixed"]}  # these keep the width
     for key, value in source.data["model"].items():
         if key in model and key not in CHANGEABLE and value not in (model[key], *same_size.get(key, ())):
             yield Problem(f"{parent.id} has {model[key]}, not {value}", source.place(f"model.{key}"), f"model.{key}")
@@ -168,7 +168,7 @@ def _overruled_choices(path: Path, file: Source, source: Source, parent: Run) ->
         written, inherited = as_mapping(file.data.get("model")).get(name), source.data["model"].get(name)
         if name.startswith("activation"):
             is_overruled = in_file.is_written_by_user(key) and not _is_same_activation(written, inherited)
-        else:  # a file that describes a whole model has its dropout for that model
+        else:  # if the file describes a whole model, its dropout is meant for that model, so there is no conflict
             is_overruled = in_file.is_chosen(key) and written != inherited
         places = [place for inner, place in source.places.items() if inner == key or inner.startswith(f"{key}.")]
         if is_overruled and not any(place.startswith("--set") for place in places):

@@ -4,7 +4,7 @@ A recipe's learning rates are made for training the recipe's own model from scra
 the same learning rates can ruin a published model or a newly swapped-in activation. So such a setting is
 
 - kept, if the user has chosen it for this run: with `--set`, or in a file that describes no model of its own;
-- replaced, if it is a shipped recipe's or the default;
+- replaced, if it comes from a built-in recipe or is the default;
 - rejected, if the user's file also describes another model, because the setting could be meant for either model.
 """
 
@@ -30,7 +30,7 @@ from actbench.store.lineage import lineage
 S = TypeVar("S", bound=ActivationOptimizer)
 
 PUBLISHED_LR = 5e-5  # the default of Hugging Face's Trainer
-HIGHEST_LR = 3e-4  # up to this, a recipe's learning rate is kept for a published model
+HIGHEST_LR = 3e-4  # the highest learning rate from a recipe that is kept for a published model
 MODEL_KEYS = {"family", "n_layers", "d_model"}  # a file with one of these describes a model of its own
 
 
@@ -134,7 +134,8 @@ def with_published_lrs(recipe: Recipe, choices: Choices, parent: Run) -> Recipe:
 def with_swap_defaults(recipe: Recipe, choices: Choices, swapped: Iterable[str]) -> Recipe:
     """Applies the defaults for swapped-in activations with trainable coefficients, at the sites in `swapped`.
 
-    The defaults are whitening, separate gradient clipping, and a learning rate that suits whitened coefficients.
+    By default, their coefficients are whitened, have their gradients clipped separately from the other weights, and get
+    a learning rate that suits whitened coefficients.
     """
     if not _has_trainable_coefficients(recipe, swapped):
         return recipe

@@ -1,4 +1,7 @@
-"""Rejects a trial whose options contradict each other, or whose activations cannot be compared."""
+"""Rejects a trial whose options contradict each other, or whose activations cannot be compared.
+
+A *trial* is one call of `actbench try`. A *setting* is a model and training recipe in which it compares activations.
+"""
 
 from typing import Any
 
@@ -39,7 +42,7 @@ def check_trial(trial: Trial) -> None:
 
 
 def announce_setting(trial: Trial, index: int) -> None:
-    """Logs how custom blocks are built in this setting, and warns, with a remedy, of each unfair comparison."""
+    """Logs how custom blocks are built in this setting. Warns about each unfair comparison, and suggests a remedy."""
     setting = trial.settings[index]
     if setting.recipe.model in [recipe.model for recipe in trial.recipes[:index]]:
         return

@@ -35,7 +35,7 @@ def _with_default_recipe(requested: Trial, optimizer: str | None) -> Trial:
     trial = _with_short_decoder(requested, optimizer)
     kind = optimizer_of(trial.recipe)
     has_length = trial.steps is not None or trial.minutes is not None or trial.sets("budget")
-    if kind is None or (has_length and trial.mode is not LADDER):  # a ladder's minutes limit its sizes, not its steps
+    if kind is None or (has_length and trial.mode is not LADDER):  # in a ladder, minutes limit the model sizes
         return trial
     if trial.mode is ONE_LENGTH and trial.sizes == 1:
         return replace(trial, has_first_look=True)
@@ -43,7 +43,7 @@ def _with_default_recipe(requested: Trial, optimizer: str | None) -> Trial:
 
 
 def _with_short_decoder(trial: Trial, optimizer: str | None) -> Trial:
-    """Returns the trial with the optimiser's short recipe, or with PLAIN_DECODER if --set is incompatible with that."""
+    """Returns the trial with the optimiser's recipe for short runs, or PLAIN_DECODER if --set conflicts with it."""
     if optimizer is not None:
         if optimizer.lower() not in DECODERS:
             raise BadInput(Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=nearest(optimizer, DECODERS)))

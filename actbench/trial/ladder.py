@@ -103,7 +103,10 @@ def unsaved_study(trial: Trial, runs: Path) -> Graph:
 
 
 def _with_top_rung(below: Cost, trial: Trial, remaining: Trial, machine: Machine) -> Cost:
-    """Returns `below` plus the cost of the top rung, where only `remaining` still trains. Downloads nothing."""
+    """Adds the top rung's cost to `below`, the cost of the lower rungs. Downloads nothing.
+
+    `remaining` is `trial` without the activations that were stopped on a lower rung.
+    """
     index, recipe = len(trial.settings) - 1, trial.recipes[-1]
     machine = machine.fitted_to([recipe])
     n_finished, fetched_tokens = 0, 0
@@ -207,7 +210,7 @@ def corpus_problem(trial: Trial, runs: Path) -> str:
 
 
 def without_losers(trial: Trial, results: Sequence[Result]) -> Trial:
-    """Returns the trial with each candidate stopped that is clearly worse on the top rung, or has no verdict there."""
+    """Returns the trial after stopping each candidate that is clearly worse on the top rung or has no verdict there."""
     top = trial.settings[-1]
     remaining = {result.text for result in results if result.setting == top.title and result.is_worth_a_larger_model}
     stopped = tuple((text, len(trial.settings)) for text in trial.remaining_candidates if text not in remaining)

@@ -1,7 +1,7 @@
 """The default trial: short runs for an early result, then the long runs that give the verdict.
 
 The study lists every activation at both lengths, unscaled and scale-matched, but only the runs that a verdict needs are
-trained.
+trained. A *node* is one planned run in the study's job graph.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -22,7 +22,7 @@ from actbench.trial.timing import Machine, seconds_by_first_setting
 
 SHORT_RUNS, LONG_RUNS = 0, 1  # indices into the trial's settings
 
-Train = Callable[[Graph, Sequence[Node]], None]  # takes the study's stages so far, and the newly added nodes
+Train = Callable[[Graph, Sequence[Node]], None]  # takes the graph of all stages so far, and its new nodes
 
 
 def train_both_lengths(trial: Trial, study: Graph, machine: Machine, train: Train) -> Graph:

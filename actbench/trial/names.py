@@ -23,7 +23,8 @@ LATER_OPTIONS = ("block", "ladder", "has_first_look", "quick")
 
 def digest(options: Mapping[str, Any], recipe: Recipe) -> str:
     """Returns the hash of a trial's fields and its first recipe."""
-    # The margin affects no run, so it is not hashed. A new name would recalibrate how many steps fit in `minutes`.
+    # The margin affects no run, so it is not hashed. Otherwise, changing it would rename the trial, and the number of
+    # steps that fit in `minutes` would be measured again.
     identity = {**options, "recipe": without_later_keys(recipe), "margin": None}
     for option in LATER_OPTIONS:
         if not identity[option]:

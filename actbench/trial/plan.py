@@ -1,4 +1,4 @@
-"""Turns a trial into a study."""
+"""Turns a trial (one call of `actbench try`) into a study: the YAML files that list its runs and comparisons."""
 
 import json
 from collections.abc import Sequence
@@ -66,7 +66,7 @@ def _short_runs_note(trial: Trial) -> str:
 def _rescaling_note(scaled: Sequence[Scaled]) -> str:
     """Returns a note on activations that are rescaled versions of another activation.
 
-    They have no scale-matched runs of their own, so no table in the report shows this.
+    Such activations have no scale-matched runs of their own, so the report's tables would not reveal the equivalence.
     """
     sentences = []
     for each in scaled:

@@ -35,13 +35,17 @@ class Trial:
 
     Each model trains for `steps`, or for as many steps as fit into `minutes`, or else for the recipe's own budget.
     There are `sizes` models, each twice as wide as the previous one. `changes` are recipe overrides, as "key=value".
-    With `block`, the user's `activations` are whole feed-forward blocks, and so are the entries of `against` that look
-    like blocks.
+    With `block`, the user-defined `activations` are treated as whole feed-forward blocks. An entry of `against` is then
+    treated as a block only if it looks like one.
 
-    Four flags select the mode. `thorough` tunes each activation's learning rate, and also trains longer, wider and with
-    the other optimiser. `ladder` trains increasingly large models, each for its own budget: `rungs` of them, or as many
-    as fit into `minutes`. `has_first_look` marks the default trial, in which `recipe` gives the short runs, and long
-    runs follow unless `quick` is set.
+    Four flags select the mode:
+
+    - `thorough` tunes each activation's learning rate, and repeats the comparison with longer training, with a wider
+      model, and with the other optimiser (AdamW or Muon).
+    - `ladder` trains increasingly large models (*rungs*), each for its own budget. It trains `rungs` models, or as many
+      as fit into `minutes`.
+    - `has_first_look` marks the default trial, which trains short runs of `recipe` and then long runs.
+    - `quick` ends the default trial after the short runs.
 
     These flags are hashed into the trial's name. All other code should read `mode` instead.
     """
@@ -58,7 +62,7 @@ class Trial:
     margin: float = MARGIN
     block: bool = False
     ladder: bool = False
-    rungs: int | None = None  # None until the ladder is planned; until then `settings` has only the first rung
+    rungs: int | None = None  # None before the ladder is planned, when `settings` has only the first rung
     last_rungs: tuple[tuple[str, int], ...] = ()  # (activation as typed, its last rung) for each stopped activation
     has_first_look: bool = False
     quick: bool = False

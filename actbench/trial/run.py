@@ -1,4 +1,8 @@
-"""`actbench.try_activations`, the Python form of `actbench try`: plans a trial, trains it, and summarises it."""
+"""`actbench.try_activations`, the Python form of `actbench try`: plans a trial, trains it, and summarises it.
+
+A *trial* is the study behind one such call, and a *node* is one planned run in its job graph. A *rung* is one model
+size of `--ladder`.
+"""
 
 import shlex
 import sys
@@ -91,7 +95,7 @@ def try_activations(
         activations=_names(activations, "activations"),
         against=_names(against, "against"),
         changes=(changes,) if isinstance(changes, str) else tuple(changes),
-        minutes=None if minutes is None else float(minutes),  # 10 and 10.0 must name one trial
+        minutes=None if minutes is None else float(minutes),  # 10 and 10.0 must hash to the same trial name
         steps=steps,
         seeds=seeds,
         sizes=sizes,
@@ -310,7 +314,7 @@ class _Watcher:
         graph = self.graph = self.graph.extended()
         finished = graph.finished()
         n_compared = len(graph.compared(finished))
-        if n_compared > self.n_compared:  # the other runs change no row
+        if n_compared > self.n_compared:  # tuning runs and shorter baseline runs do not affect the tables
             self.n_compared = n_compared
             self.tables = tables_of(self.trial, graph.study.baseline, trial_results(self.trial, graph))
         self.on_progress(TrialProgress(len(finished), len(graph.nodes), self.tables, failure))

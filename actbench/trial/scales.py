@@ -1,4 +1,8 @@
-"""Plans each activation's scale-matched runs. Activations that are equal after scale matching share their runs."""
+"""Plans each activation's scale-matched runs. Activations that are equal after scale matching share their runs.
+
+Scale matching replaces f(x) by c f(kx), with k and c chosen to match GELU's nonlinearity and output RMS at
+initialisation.
+"""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -74,7 +78,10 @@ def at_both_scales(texts: Iterable[str], recipe_of: Callable[..., Recipe]) -> di
 
 
 def placed(recipe: Recipe) -> dict[str, ActivationSpec]:
-    """Returns each activation site's spec as a run records it, so that spellings and copies of a file compare equal."""
+    """Returns each activation site's spec in the form that a run records.
+
+    In this form, two spellings of an activation compare equal, as do two copies of its file.
+    """
     return placement(as_recorded(recipe).model)
 
 

@@ -1,4 +1,7 @@
-"""The settings (model and training recipe) in which a trial compares its activations, for each mode."""
+"""The settings (model and training recipe) in which a trial compares its activations, for each mode.
+
+A *decoder* is one of the default GPT recipes of `actbench try`, and a *rung* is one model size of `--ladder`.
+"""
 
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -104,7 +107,8 @@ def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
         shipped = load_recipe(file)
         follows_first = shipped.optimizer.kind == "muon"
         kind = optimizer.kind if follows_first else shipped.optimizer.kind
-        # The first rung's learning rate is too high for larger models, so each keeps its default ratio to it.
+        # The first rung's learning rate is too high for larger models. So each rung uses its own default, multiplied by
+        # the ratio of the first rung's learning rate to `default_lr`.
         default_lr = load_recipe(LONG_DECODERS["muon"] if follows_first else first.file).optimizer.lr
         lr = optimizer.lr / default_lr * shipped.optimizer.lr
         # AdamW rungs get no suffix, so that ladders that start with either optimiser share their runs.

@@ -34,7 +34,8 @@ from actbench.trial.request import VALIDATIONS, Trial
 
 TIMED_STEPS, MIN_STEPS = 40, 100
 START_S, REPORT_S = 3.0, 20.0  # to start and save a run; to write the report
-COMPILED_FROM = 60  # minutes; in a shorter budget, compiling takes a large share that the timed steps do not show
+# In minutes. Shorter trials run uncompiled: compiling would use much of their budget, and timing does not measure it.
+COMPILED_FROM = 60
 PLANNED = 0.9  # fraction of the budget to plan for: a machine is not always as fast as measured
 # For the default GPT: a compiled step's time relative to an eager step, and the compile time in eager steps.
 COMPILED_SHARE, COMPILING_STEPS = 0.7, 250
@@ -94,7 +95,7 @@ def _train_briefly(trial: Trial, machine: Machine, steps: int) -> Timed:
     def ended(task: Task, result: TaskResult) -> list[Task]:
         if result.failure is not None:
             failures.append(f"{task.title}: {result.failure}")  # without its log, which is deleted with the folder
-            if not Run(graph.runs / task.run_ids[0]).diverged:  # it may train at another scale or learning rate
+            if not Run(graph.runs / task.run_ids[0]).diverged:  # another scale or learning rate may be stable
                 raise RunFailed(failures[-1])
         return []
 
@@ -115,14 +116,14 @@ def _train_briefly(trial: Trial, machine: Machine, steps: int) -> Timed:
 
 
 def _shorter_baselines(timed: Timed) -> Timed:
-    """Times each model's shorter baseline run as a full-length run with proportionally faster steps."""
+    """Returns a timing for each model's shorter baseline run, modelled as a full-length run with faster steps."""
     by_model = grouped(timed, lambda each: each[0].name)
     baselines = [of_model[0] for of_model in by_model.values()]  # a study begins with its baseline
     return [(recipe, SHORTER * seconds) for recipe, seconds in baselines]
 
 
 def _validation_steps(recipe: Recipe) -> float:
-    """The time of one validation in training steps. It needs no backward pass."""
+    """The cost of one validation, in training steps. Without a backward pass, a sequence costs a third as much."""
     return recipe.validation.sequences / recipe.batch.sequences / 3
 
 
@@ -169,7 +170,7 @@ def seconds_of_setting(trial: Trial, index: int, machine: Machine, n_finished: i
 
 
 def seconds_by_first_setting(trial: Trial, nodes: Sequence[Node], machine: Machine) -> float:
-    """Estimates the time of the unfinished `nodes`. They must use the first setting's model: only that is timed."""
+    """Estimates the time of the unfinished runs in `nodes`. All must use the first setting's model, which is timed."""
     costs = []
     for node in nodes:
         if node.run.manifest is None and isinstance(node.plan, Plan):

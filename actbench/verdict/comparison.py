@@ -1,4 +1,7 @@
-"""Turns logged runs into observations, and tests how each variant differs from the baseline."""
+"""Turns logged runs into observations, and tests how each variant differs from the baseline.
+
+A *variant* is one of the alternatives being compared, such as an activation.
+"""
 
 import math
 from collections.abc import Sequence
@@ -20,7 +23,7 @@ HIGHER = {"acc", "accuracy", "f1", "score", "core", "hellaswag", "bleu", "auc", 
 
 @dataclass(frozen=True)
 class LogComparison:
-    """A finding with the runs that its test used. A side's list is empty if all of its runs failed."""
+    """A test's result, with the runs that it used. `runs` or `baseline_runs` is empty if all of those runs failed."""
 
     model: str
     finding: Finding

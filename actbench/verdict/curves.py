@@ -7,7 +7,7 @@ from statistics import median
 from actbench.verdict.names import TIMES, TRAINING_LOSSES, TRAINING_TIMES, first_of, name_of
 from actbench.verdict.runs import Entry, LoggedRun
 
-TIMED_STEPS = 1000  # if no total time is logged, it is estimated from the median time of this many last steps
+TIMED_STEPS = 1000  # if no total time is logged, it is estimated from the median of this many final step times
 RESUMED = 0.95  # a run was resumed if its reported time and speed account for less than this share of its steps
 
 
@@ -106,7 +106,7 @@ class Log:
         run.has_traceback |= entry.is_crash
         if total := first_of(TRAINING_TIMES, numbers):
             run.seconds = self.seconds = numbers[total]
-            # After resuming, the Trainer reports the time and the speed of the last part only.
+            # After a resume, Hugging Face's Trainer reports the time and the speed of the resumed part only.
             if numbers[total] * numbers.get("train_steps_per_second", math.inf) < RESUMED * (self.step or 0):
                 run.seconds = self.seconds = None
         if entry.is_stop or "train_runtime" in numbers:
@@ -122,7 +122,7 @@ class Log:
                 run.later_metric = name
 
     def _since(self, step: int | None, epoch: float | None) -> float:
-        """Returns the steps, or else the epochs, since an earlier label; NaN if the labels have no unit in common."""
+        """Returns the steps since `step`, or else the epochs since `epoch`. NaN if neither can be computed."""
         if self.step is not None and step is not None:
             return self.step - step
         if self.epoch is not None and epoch is not None:

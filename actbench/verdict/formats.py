@@ -1,4 +1,8 @@
-"""Reads a log as a stream of entries, whether it is text, JSON, a table or TensorBoard's events."""
+"""Reads a log as a stream of entries, whether it is text, JSON, a table or TensorBoard's events.
+
+An *entry* holds the named numbers of one line, row, JSON object or step. A *mark* is a word that qualifies an entry's
+numbers, such as "val" or "best". It comes from a `split` field, an enclosing JSON key or a folder name.
+"""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -108,11 +112,11 @@ def _table_entries(path: Path) -> Iterator[Entry]:
 
 
 def _json_entries(path: Path) -> Iterator[Entry]:
-    """Yields an entry for the numbers between each two braces.
+    """Yields an entry for the numbers between one brace and the next.
 
-    The file is streamed, because a JSON parser would hold the Trainer's whole history in memory. A nested object splits
-    its enclosing object into parts. The parts are buffered until the enclosing object ends, since its step may come
-    last.
+    The file is streamed, because a JSON parser would hold a Hugging Face Trainer's whole history in memory. A nested
+    object splits its enclosing object into parts. The parts are buffered until the enclosing object ends, since its
+    step may come last.
     """
     waiting: list[tuple[dict[str, float], list[str]]] = []
     parts_by_depth: list[list[dict[str, float]]] = [[]]

@@ -1,4 +1,7 @@
-"""Finds the logs in each variant's folder, and separates runs from superseded partial logs and auxiliary files."""
+"""Finds the logs in each variant's folder, and separates runs from superseded partial logs and auxiliary files.
+
+A *variant* is one of the alternatives being compared, such as an activation. "The Trainer" is Hugging Face's.
+"""
 
 import math
 import os
@@ -33,7 +36,9 @@ TRAINER_STATE = "trainer_state.json"
 FINAL_RESULTS = ("eval_results.json", "all_results.json")  # written by the Trainer's final evaluation
 COPIES_OF_HISTORY = ("runs", "wandb", "last-checkpoint")  # folders beside the Trainer's state
 ROUNDING = 5.1e-5  # the rounding error of a value that is printed with four decimals
-FINE_DIGIT = 50  # if values span this many units of their last digit, another rarely equals their mean by chance
+# If the runs' values span more than this many units of their last decimal, another run is unlikely to equal their mean
+# by chance.
+FINE_DIGIT = 50
 PROGRESS_EVERY = 250_000  # log entries between progress messages; this many take a few seconds to read
 KEPT_NAMES = 25 * MAX_NAMES  # metric names kept for a hint; limited, since generated text can add any number
 
@@ -62,7 +67,10 @@ class _Record:
 
 
 def read_folders(variants: Variants, metrics: Sequence[str]) -> tuple[str, list[LoggedRun]]:
-    """Returns the first of `metrics` that is logged, and all runs and auxiliary files. Raises BadInput if none is."""
+    """Returns the first of `metrics` that is logged, and a list of all runs and auxiliary files.
+
+    Raises BadInput if none of the metrics is logged.
+    """
     logs = {variant: _logs_of(places) for variant, places in variants.items()}
     names: set[str] = set()
     errors: list[BadInput] = []
@@ -152,7 +160,7 @@ def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) ->
     if len(runs) > 1:
         for number, run in enumerate(runs, start=1):
             run.source += f" (run {number})"
-    if len({run.seed for run in runs}) == 1:  # then a seed inside the log may be only its script's default
+    if len({run.seed for run in runs}) == 1:  # prefer the path's seed: the logged one may be a script's default
         for run in runs:
             run.seed = seed_in(str(path.relative_to(folder))) or run.seed
     subfolder = None if folder in (path, path.parent) else path.parent
@@ -231,7 +239,8 @@ def _mark_summaries(records: Sequence[_Record]) -> None:
 def _mark_aggregates(records: Sequence[_Record]) -> None:
     """Marks files that aggregate other runs.
 
-    Such a file is named unlike the others, and either has a word such as "mean" or holds the mean of their values.
+    Such a file is named unlike the others. In addition, either its result line has a word such as "mean", or its value
+    is the mean of the other files' values.
     """
     by_name = grouped(records, lambda record: _without_numbers(str(record.path)))
     numbered = [record.run.value for alike in by_name.values() if len(alike) > 1 for record in alike]
@@ -264,7 +273,7 @@ def _without_numbers(name: str) -> str:
 
 
 def _mark_duplicate_logs(records: Sequence[_Record]) -> None:
-    """Marks second logs of a run in another format. Without a shared seed or folder, they match by last value."""
+    """Marks logs that repeat a run in another format but share no seed or folder with it, by their last value."""
     main_format = _main_format(records)
     originals = [record.run for record in records if format_of(record.path) == main_format]
     originals = sorted((run for run in originals if math.isfinite(run.value)), key=lambda run: run.value)

@@ -47,7 +47,8 @@ def in_split(name: str, split: str) -> str:
 def under(mark: str, name: str) -> str:
     """Prefixes a name with `mark` if the mark makes it a different metric.
 
-    That holds for "best", and for "test" before an eval name, since the Trainer logs eval_loss on a test set too.
+    The mark "best" always does. The mark "test" does if the name starts with "eval", because Hugging Face's Trainer
+    also logs the loss on a test set as eval_loss.
     """
     return f"{mark}_{name}" if mark == "best" or (mark == "test" and name.startswith("eval")) else name
 

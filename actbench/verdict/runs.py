@@ -39,12 +39,12 @@ class Entry:
 
 @dataclass
 class LoggedRun:
-    """A run's last value of the metric, and the facts that decide whether it can be compared with other runs."""
+    """A run's last value of the metric, and the metadata that decides whether it can be compared with other runs."""
 
     source: str  # its file, or its row
     variant: str = ""
     model: str = ""  # only runs of one model are compared
-    task: str = ""  # the end of `model`, if a table names a task; a model's tasks are corrected together
+    task: str = ""  # the suffix of `model` if a table names a task; a model's tasks share one Holm correction
     seed: str | None = None
     seconds: float | None = None
     tokens: int | None = None
@@ -92,7 +92,7 @@ class LoggedRun:
 
     @property
     def unit(self) -> str:
-        """What `end` counts: "step", "epoch", or "" without a label."""
+        """What `end` counts: "step", "epoch", or "" if the log has neither."""
         if self.step is not None:
             return "step"
         return "" if self.epoch is None else "epoch"

@@ -1,4 +1,8 @@
-"""Decides which runs to include. A run that would distort a mean gets a `fault`, and a doubtful run a caution."""
+"""Decides which runs to include in the comparison.
+
+A run that would distort a mean gets a `fault`, which excludes it. A doubtful run is kept, and gets a caution. A
+*variant* is one of the alternatives being compared, and a run's *end* is the step or epoch of its last validation.
+"""
 
 import math
 from bisect import bisect_left, bisect_right
@@ -71,7 +75,7 @@ def _screen_copies(runs: Sequence[LoggedRun]) -> None:
 
 
 def _screen_plans(runs: Sequence[LoggedRun]) -> None:
-    """Excludes runs whose planned steps differ from most of their variant's, such as smoke tests."""
+    """Excludes runs, such as smoke tests, whose planned number of steps is not the most common in their variant."""
     plans = sorted((run.planned_steps for run in runs if run.planned_steps), reverse=True)
     usual = mode(plans or [0])
     for run in runs:
@@ -143,9 +147,10 @@ def _screen_values(runs: Sequence[LoggedRun]) -> None:
 
 
 def _screen_seeds(runs: Sequence[LoggedRun], is_table: bool) -> None:
-    """Handles duplicate seeds, which usually stand for another setting, such as the learning rate or the model size.
+    """Handles runs that share a seed. They usually differ in another setting, such as the learning rate or model size.
 
-    A table's rows are excluded, and logs raise BadInput. If all runs have the same seed, they count as one run.
+    If they are rows of a table, they are excluded. If they are logs, BadInput is raised. But if all runs have the same
+    seed, they count as one run.
     """
     n_with_seed = Counter(run.seed for run in runs)
     for run in runs:

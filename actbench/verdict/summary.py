@@ -1,4 +1,7 @@
-"""Builds the output of `actbench verdict`: a table, notes on the runs behind it, and one sentence per variant."""
+"""Builds the output of `actbench verdict`: a table, notes on the runs behind it, and one sentence per variant.
+
+A *variant* is one of the alternatives being compared, such as an activation.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

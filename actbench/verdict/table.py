@@ -1,4 +1,8 @@
-"""Reads a table with one row per run: actbench's own, a W&B export, or a table written by hand."""
+"""Reads a table with one row per run: actbench's own, a W&B export, or a table written by hand.
+
+A *variant* is one of the alternatives being compared, such as an activation. One or more columns name each row's
+variant.
+"""
 
 import math
 import re
@@ -48,7 +52,7 @@ PRECISIONS = ("precision", "dtype", "bf16", "fp16", "amp")
 DIVERGED = ("diverge", "nan")  # prefixes of values in a `state` or `status` column
 CRASHED = ("crash", "fail", "error", "oom")
 UNFINISHED = ("killed", "running", "interrupted", "preempted", "cancel", "timeout")
-AGGREGATE_VARIANTS = ("total", "average", "overall")  # a spreadsheet's last row, which sums the seeds too
+AGGREGATE_VARIANTS = ("total", "average", "overall")  # a spreadsheet's totals row, whose seed cell may hold a sum
 ENOUGH_DECIMALS = 4  # further decimals are below the noise between seeds
 
 
@@ -80,7 +84,8 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     _check_separators({where: cells[metric] for where, cells in rows.items()}, metric)
     runs = [_run(where, cells, metric, naming, seed_column) for where, cells in rows.items()]
     runs = _ends_of_curves(runs, rows, metric) or runs
-    # Names that mostly repeat, such as poly_2 and poly_3, name variants. Otherwise the suffix is a run number.
+    # If most names occur in several rows, poly_2 and poly_3 are different variants. Otherwise, a numeric suffix is a
+    # run number, and is removed.
     names = {(run.model, run.variant) for run in runs}
     if naming[-1] in NAMES and 2 * len(names) > len(runs):
         for run in runs:
@@ -216,7 +221,7 @@ def _note_rounding(runs: Sequence[LoggedRun], rows: dict[str, Cells], metric: st
     decimals = [_count_decimals(rows[run.source][metric]) for run in runs]
     finest = min(max(decimals), ENOUGH_DECIMALS)
     for run, n_decimals in zip(runs, decimals, strict=True):
-        if n_decimals < finest - 1 and math.isfinite(run.value):  # one decimal less is mostly a dropped zero
+        if n_decimals < finest - 1 and math.isfinite(run.value):  # one missing decimal is usually a trailing zero
             run.cautions.append(f"has fewer decimals of {metric} than other rows, and may have lost precision")
 
 
@@ -225,7 +230,10 @@ def _count_decimals(cell: str) -> int:
 
 
 def _canonical_cells(row: Sequence[tuple[str, str]], where: str, conflicts: dict[str, str]) -> Cells:
-    """A row's cells by canonical name. `conflicts` gets the first place where two columns of one name disagree."""
+    """Returns a row's cells by canonical name.
+
+    If two columns have the same canonical name but different values, the first such row is recorded in `conflicts`.
+    """
     cells: Cells = {}
     for heading, cell in row:
         if heading.endswith("__min"):
@@ -272,7 +280,7 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_colu
     # Without a seed or a name, two runs with rounded results may have equal rows by chance.
     if run.seed or cell(NAMES) or _count_decimals(cells[metric]) >= ENOUGH_DECIMALS:
         run.fingerprint = hash(tuple(cells.values()))
-    thousands = r"[.'\s]" if "," in cells[metric] else r"[,'\s]"  # the metric shows which sign is the decimal one
+    thousands = r"[.'\s]" if "," in cells[metric] else r"[,'\s]"  # the metric's cell shows the decimal mark
     with suppress(BadInput):  # a time such as "2h 5m" is no reason to refuse the table
         run.seconds = parse_number(re.sub(thousands, "", cell(TIMES)), where)
     value, state = parse_number(cells[metric], where), cell(("state", "status")).lower()

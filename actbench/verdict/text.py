@@ -22,9 +22,10 @@ _BARE_STEP = re.compile(rf"^(?:[^a-z]{{0,40}}[\s\[])?({_COUNT})/ *({_COUNT})(?=[
 _EPOCH = re.compile(rf"{_NO_RATE}epoch(?:{_IS}|\[)(\d{{1,9}}(?:\.\d+)?)(?: ?/ *\d+)?")
 # A name may have several words, so that "best val loss" is not taken for "val loss".
 _NAME = r"(?<![\w/@-])_?[a-z][\w/@-]*+(?: [a-z][\w/@-]*+){0,3}?"
-_ALONE = r"(?!\w|[:,]\d| ?/ ?\d+\.\d)"  # not a clock's time, nor the first of two, as in "train / val loss 3.1 / 3.2"
+_ALONE = r"(?!\w|[:,]\d| ?/ ?\d+\.\d)"  # rejects 12:30, and the 3.1 in "train / val loss 3.1 / 3.2"
 _VALUE = re.compile(rf"({_NAME}){_IS}(?:tensor\(|np\.float\d\d\()?((?>{NUMBER}))(?: ?(ms|s|min|m|h))?{_ALONE}")
-_ASIDE = re.compile(r" (?:at |after |for |@ ?|\()\|\)?(?= ?[:=])")  # what is left of the label in "loss at step 5: 3.2"
+# Matches the " at |" that remains of "loss at step 5: 3.2" after `_parse` has replaced the step by "|".
+_ASIDE = re.compile(r" (?:at |after |for |@ ?|\()\|\)?(?= ?[:=])")
 _MARK = re.compile(rf"(?<![\w/.=-])(best|{'|'.join(SPLITS)})(?![\w/=-]|\.\w|['\"]:)")  # a word, not a path or a key
 _HEADING = re.compile(r"[a-z][a-z\d]*_\w+(?= [a-z])")
 _STEP_TIME = re.compile(r"(?:\btime|\bdt|\|):? +(\d+\.?\d*) ?ms\b")
@@ -109,10 +110,10 @@ def _named_numbers(line: str, has_label: bool) -> dict[str, float]:
             value *= SECONDS.get(match[3], 1)
         *words, last_word = match[1].split()
         if not (has_label or named or heading) and last_word.startswith("val_"):
-            heading = " ".join(words)  # "quantized val_loss 3.3 val_bpb 1.1" has two quantized numbers
+            heading = " ".join(words)  # in "quantized val_loss 3.3 val_bpb 1.1", "quantized" applies to both
         named.setdefault(name, value)
         marked.setdefault(in_split(name, split), value)
-    # "eval | loss 3.1 | valid loss 3.2" names its splits itself.
+    # In "eval | loss 3.1 | valid loss 3.2", one loss names its own split, so "eval" is not applied to the other.
     if split and any("loss" in name and in_split(name, split) == name for name in named):
         return named
     return marked | named

@@ -1,4 +1,4 @@
-"""Decides which of the user's paths belong to which variant."""
+"""Decides which of the user's paths belong to which variant, that is, to which of the alternatives being compared."""
 
 import glob
 import re
@@ -46,7 +46,7 @@ def variants_of(paths: Sequence[Path]) -> Variants:
 
 def _matches(pattern: Path) -> list[Path]:
     """Returns the paths that match the pattern, or else the pattern itself, so that it is reported as missing."""
-    return sorted(map(Path, glob.glob(str(pattern)))) or [pattern]  # noqa: PTH207  # Path.glob takes no absolute one
+    return sorted(map(Path, glob.glob(str(pattern)))) or [pattern]  # noqa: PTH207  # Path.glob rejects absolute paths
 
 
 def _by_name(runs: Sequence[Path]) -> Variants:

@@ -34,7 +34,7 @@ COMPILER: dict[str, Any] = {"deterministic": True}
 COMPILER_THREADS = "TORCHINDUCTOR_COMPILE_THREADS"
 # Options for a tiny model on a CPU. Together they cut the time per step of femto/bert-findings by 5% on a Xeon.
 TINY_COMPILER: dict[str, Any] = {
-    "size_asserts": False,  # checks of the compiler's own tensors, in Python and in every step
+    "size_asserts": False,  # the compiled code would check its tensors' sizes in Python at every step
     "alignment_asserts": False,
     "pattern_matcher": False,  # its rewrites are meant for large tensors
     "cpp.enable_floating_point_contract_flag": "fast",  # a * b + c in one instruction
@@ -43,14 +43,14 @@ TINY_COMPILER: dict[str, Any] = {
 # This logger prints a traceback if a dynamic-shape backward graph fails to compile. The backward pass then raises the
 # same error.
 BACKWARD_LOG = "torch._functorch._aot_autograd.graph_compile"
-USUAL_CXX = "clang++" if sys.platform == "darwin" else "g++"  # torch calls this, or what CXX names, and no other
+USUAL_CXX = "clang++" if sys.platform == "darwin" else "g++"  # the only compiler that torch tries, unless CXX is set
 GET_CXX = f"install {USUAL_CXX}, or name another C++ compiler in CXX"
 NO_COMPILER = f"training without a compiler: slower, a small model takes up to twice as long ({GET_CXX})"
 
 SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}
-# The values that a run's record leaves out.
+# A setting is omitted from run.json if it has the value given here.
 LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_failed": False, "pieces": 1}
-GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficients are unfrozen
+GRAPHS_PER_LAYER = 4  # training and validation, each with the activation's coefficients frozen and unfrozen
 FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
 TINY_LAYERS, TINY_WIDTH, TINY_VOCABULARY = 2, 64, 1024  # the largest model that is compiled as one graph
@@ -73,7 +73,7 @@ class Hardware:
     deterministic: bool = False  # torch uses deterministic algorithms only
     fused_dropout: bool = False  # attention's fused kernel draws its own dropout masks
     compile_failed: bool = False  # if so, the run is uncompiled from some step on, usually the first
-    pieces: int = 1  # the module's `oom_splits` (splits per micro-batch), under its name in run.json
+    pieces: int = 1  # splits per micro-batch, to fit in memory; called `oom_splits` outside run.json
 
     @property
     def processes(self) -> int:
@@ -130,7 +130,7 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
         narrow = device == "cpu" and not compiled and width is not None and width < BF16_WIDTH
         precision = "bf16" if bf16_is_faster(device) and not narrow else "fp32"
     elif precision == "bf16" and device == "cuda" and not bf16_is_faster(device):
-        precision = "fp32"  # such a card emulates bf16, and then has neither fused attention nor compiled code
+        precision = "fp32"  # this GPU only emulates bf16, which rules out fused attention and compilation
     return Hardware(
         device=device,
         precision=precision,
@@ -161,7 +161,7 @@ def has_compiler(device: str) -> bool:
 
 
 def compiler_error(error: Exception) -> str:
-    """One line on why compiling failed: the C compiler's first error if it is known, else the start of torch's."""
+    """One line on why compiling failed: the C compiler's first error if any, else the start of torch's message."""
     if "Python.h" in str(error):
         return "Python's headers are missing (on Debian and Ubuntu: apt install python3-dev)"
     diagnostic = re.search(r": ((?:fatal )?error: .{1,200})", str(error))
@@ -216,9 +216,9 @@ def compile_module(module: nn.Module) -> None:
 
 
 def compile_for_any_shape(encoder: Bert | Gpt) -> None:
-    """Compiles in place the parts of blocks that work token by token, and attention, for batches of any shape.
+    """Compiles the embeddings, attention and each block's position-wise layers in place, with dynamic shapes.
 
-    Not whole blocks: removing and restoring padding depends on the batch.
+    Blocks are not compiled whole, because removing and restoring padding depends on the batch.
     """
     logging.getLogger(BACKWARD_LOG).setLevel(logging.ERROR)
     _compile_method(encoder, "embedded", dynamic=True)
@@ -255,7 +255,7 @@ def keep_compiled_code(keep: bool = True) -> None:
 
 
 def reset_compiler(n_layers: int) -> None:
-    """Keeps earlier models' graphs from counting against the recompile limit, beyond which a model runs eagerly."""
+    """Prevents earlier models' graphs from using up the recompile limit, beyond which a model runs eagerly."""
     config = torch.compiler.config
     n_graphs = GRAPHS_PER_LAYER * n_layers
     if _keeps_code:
@@ -273,7 +273,8 @@ def _compile_method(module: nn.Module, method: str, *, dynamic: bool, **options:
 def compiler_options() -> dict[str, Any]:
     """The options of every `torch.compile`, with the number of compiler processes that `use_threads` has set.
 
-    The compiler reads that variable when it is imported, which may be before a job learns its share of the cores.
+    The number is passed explicitly because the compiler reads COMPILER_THREADS only on import, which may happen before
+    a job learns its share of the cores.
     """
     if COMPILER_THREADS in os.environ:
         return COMPILER | {"compile_threads": int(os.environ[COMPILER_THREADS])}

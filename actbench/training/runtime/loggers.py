@@ -48,7 +48,7 @@ class Logger(Protocol):
 class TensorBoard(Logger):
     """Logs to TensorBoard. View the logs with `tensorboard --logdir runs`.
 
-    Events are appended here, not by a SummaryWriter, whose thread prints a traceback when the disk is full.
+    This class writes the event file itself, because SummaryWriter's thread prints a traceback when the disk is full.
     """
 
     libraries = ("tensorboard",)
@@ -98,7 +98,7 @@ class Trackio(Logger):
 
     def close(self) -> None:
         with contextlib.redirect_stdout(sys.stderr):
-            self.trackio.finish()  # after run.finish() it would end the run again when the process ends
+            self.trackio.finish()  # with run.finish(), Trackio would finish the run a second time at exit
 
 
 class Wandb(Logger):
@@ -142,7 +142,8 @@ class MLflow(Logger):
 
         folder.mkdir()
         self.metric = Metric
-        # SQLAlchemy unquotes the path, but MLflow creates its folders as they are written. So it must see no slash.
+        # Slashes are percent-encoded too. SQLAlchemy decodes the path, but MLflow does not, and would create folders
+        # with the encoded names.
         database = quote(str(folder.resolve() / "mlflow.db"), safe="")
         self.client = MlflowClient(tracking_uri=f"sqlite:///{database}")
         artifacts = (folder / "artifacts").resolve().as_uri()

@@ -1,7 +1,7 @@
 """Finds the cores, main memory and GPUs available to this process, and configures its use of threads and memory.
 
-A container or a Slurm job may have less than the machine, by the limits of its control groups ("cgroups"). Neither
-Python nor torch reads those, and `joblib.cpu_count` reads only the outermost group's quota, and no limit of memory.
+Control groups ("cgroups") may limit a container or a Slurm job to a part of the machine. Neither Python nor torch reads
+these limits. `joblib.cpu_count` reads only the outermost group's CPU quota, and no memory limit.
 Importing this file does not import torch.
 """
 
@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
 
-STATUS = Path("/proc/self/status")  # Linux's; some sandboxes leave out a part of it
+STATUS = Path("/proc/self/status")  # Linux only; some sandboxes omit some of its fields
 MAPS = Path("/proc/self/maps")
 OWN_GROUP, GROUPS = Path("/proc/self/cgroup"), Path("/sys/fs/cgroup")
 GPU_NAME = re.compile(r"\d+|(GPU|MIG)-.+")
@@ -49,7 +49,7 @@ def machine_bytes() -> int:
 def visible_gpus() -> list[str]:
     """The machine's GPUs, or those that CUDA_VISIBLE_DEVICES names.
 
-    As in CUDA, the list ends before the first entry that is no GPU, such as -1, NoDevFiles or too high an index.
+    As in CUDA, the list ends before the first invalid entry, such as -1, NoDevFiles or an index that is out of range.
     """
     import torch
 
@@ -115,8 +115,8 @@ def keep_threads_within_quota() -> None:
 def let_threads_sleep() -> None:
     """Makes waiting OpenMP threads sleep, unless the user has set a wait policy.
 
-    They spin by default. Where another program keeps one of two cores busy, a training step then took two to eight
-    times as long as with sleeping threads. On an idle machine, sleeping cost a fifth of the speed at most.
+    By default they spin. With another program busy on one of two cores, a training step took two to eight times as long
+    with spinning threads as with sleeping ones. On an idle machine, sleeping reduced the speed by at most a fifth.
     Must be called before torch is imported.
     """
     if not any(name in os.environ for name in _WAITING):
@@ -127,7 +127,7 @@ def keep_freed_memory() -> None:
     """Keeps the memory that a step frees for the next step. Changes this process alone, and only with glibc.
 
     glibc returns each large tensor to the kernel at once. The first access to each page of the next tensor is then a
-    page fault: up to half of a step on a CPU.
+    page fault, and these faults take up to half of the time per step on a CPU.
     """
     if sys.platform != "linux":
         return

@@ -32,7 +32,7 @@ class Prefetcher:
 
 
 class BlockPrefetcher:
-    """Returns `build(step)`. It builds several steps' batches at once, while that code is in the CPU cache."""
+    """Returns `build(step)`. Builds several steps' batches in a row, while the code of `build` is in the CPU cache."""
 
     def __init__(self, build: Callable[[int], list[Batch]]):
         self._build = build

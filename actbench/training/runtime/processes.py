@@ -1,7 +1,7 @@
 """Starts child processes: a study's workers, and the ranks of a run on several devices.
 
-All are spawned, on every platform. macOS aborts the fork of a process that has threads, and CUDA fails in a fork.
-Importing this file does not import torch, so a worker can set its environment first.
+Children use the "spawn" start method on every platform, because macOS aborts the fork of a multi-threaded process, and
+CUDA fails in a forked process. Importing this file does not import torch, so a worker can set its environment first.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def run_module(name: str, variables: Mapping[str, str], *arguments: object) -> N
 def spawn(hardware: Hardware, train: Callable[[], object]) -> None:
     """Calls `train`, which is pickled, in a new process for each device, with the variables that torchrun would set.
 
-    Raises the error of the first of them to fail, RunFailed if one was killed, Interrupted after a signal.
+    Raises the error of the first process to fail, RunFailed if a process was killed, or Interrupted after a signal.
     """
     from torch.multiprocessing import ProcessExitedException, start_processes
 

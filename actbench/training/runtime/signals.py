@@ -19,9 +19,11 @@ SAME_S = 0.3  # a second Ctrl-C within this many seconds is a duplicate, not a k
 class Stop:
     """Records the first signal as `number`. A second Ctrl-C exits immediately, leaving the last checkpoint intact.
 
-    A Ctrl-C right after the first is a duplicate: a parent forwards what the terminal already sent. Repeated SIGTERMs
-    are ignored: Slurm sends several when it preempts a job, and a parent may resend one. With `repeats`, repeated
-    Ctrl-Cs are ignored too, because Ray cancels a task by sending them until the task exits.
+    Some repeated signals are ignored:
+
+    - a Ctrl-C right after the first, because a parent process may forward the one that the terminal already sent;
+    - every further SIGTERM, because Slurm sends several when it preempts a job, and a parent may resend one;
+    - every further Ctrl-C if `repeats` is set, because Ray cancels a task by sending Ctrl-C until the task exits.
     """
 
     repeats: ClassVar[bool] = False
@@ -92,7 +94,7 @@ def leave_signals_to_parent() -> None:
     This process also gets SIGTERM when the parent exits, so that it saves its state and stops.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)  # they were blocked while it started
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)  # `starting_children` blocked them during start-up
     threading.Thread(target=_end_with_parent, daemon=True).start()
 
 

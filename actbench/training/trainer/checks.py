@@ -21,7 +21,7 @@ from actbench.training.optimization.any_model import activations_of, is_users_mo
 from actbench.training.runtime.loggers import enabled_loggers
 
 PRECISIONS = {"fp32": "32-true", "bf16": "bf16-mixed"}  # from a recipe's names to Lightning's
-DEFAULT_MAX_EPOCHS = 1000  # what Lightning sets where it is given no limit
+DEFAULT_MAX_EPOCHS = 1000  # Lightning's max_epochs if the user sets no limit
 
 # Callbacks that cannot work with a recipe, each with a hint on what to do instead.
 SET_LEARNING_RATE = {
@@ -185,7 +185,7 @@ def check_whole_epochs(trainer: Trainer) -> None:
 
 
 def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) -> None:
-    """Raises BadInput if the Trainer has resumed within a step, whose earlier gradients no checkpoint holds."""
+    """Raises BadInput if the Trainer has resumed mid-step, because checkpoints hold no accumulated gradients."""
     accumulate = recipe.batch.accumulate
     if n_accumulated >= accumulate:
         _refuse("optimizer_step", "skips the end of the recipe's step", "call super().optimizer_step")
@@ -243,15 +243,15 @@ def warn_of_unused_keys(trainer: Trainer, model: nn.Module, recipe: Recipe) -> N
 
 
 def check_global_seed(recipe: Recipe) -> None:
-    """Raises BadInput if `seed_everything` was called with a seed other than the recipe's, the only one that counts."""
-    seed = os.environ.get("PL_GLOBAL_SEED", str(recipe.seed))  # where Lightning leaves it
+    """Raises BadInput if `seed_everything` was given a different seed from the recipe's, since training ignores it."""
+    seed = os.environ.get("PL_GLOBAL_SEED", str(recipe.seed))  # set by `seed_everything`
     if seed != str(recipe.seed):
         message = f"the training follows the recipe's seed, which is {recipe.seed}"
         _refuse(f"seed_everything({seed})", message, f'use load_recipe(path, ["seed={seed}"])')
 
 
 def check_loss_is_not_hidden(module: nn.Module) -> None:
-    """Raises BadInput for a subclass's method `compute_loss`, which the attribute of that name would hide."""
+    """Raises BadInput if a subclass defines a method `compute_loss`, which the instance attribute would shadow."""
     if hasattr(type(module), "compute_loss"):
         hint = "rename it, and set self.compute_loss = function(model, batch)"
         _refuse("compute_loss", "a method of this name would never be called", hint)
@@ -276,7 +276,7 @@ def _is_plain(value: object) -> bool:
 
 
 def warn(trainer: Trainer, message: str) -> None:
-    """Warns in the first process alone."""
+    """Logs a warning on rank 0 only."""
     if trainer.is_global_zero:
         log.warning(message)
 

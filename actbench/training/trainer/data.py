@@ -82,18 +82,18 @@ class PretrainingData(pl.LightningDataModule):
         trainer = self.trainer
         if trainer is None:
             return
-        # TrainingModule overrides that hook only for a bare TrainingStream. It leaves these batches unchanged.
+        # This warning does not apply: TrainingModule's hook changes batches only if the loader is a TrainingStream.
         warnings.filterwarnings("ignore", "You have overridden `on_before_batch_transfer` in `LightningModule`")
         share_of_batch(self.planned.stream, trainer)
         if stage != "fit":
             return
         check_recipes_batches(trainer)
-        interval = getattr(trainer, "val_check_interval", None)  # the Trainer has none if it was given a time
+        interval = getattr(trainer, "val_check_interval", None)  # missing if the interval was given as a duration
         has_own_interval = not is_whole_epoch(interval) or trainer.check_val_every_n_epoch not in (1, None)
         # With an interval, ModelCheckpoint saves only after a validation. So no interval is set if validation is off.
         if trainer.enable_validation and not has_own_interval and is_whole_epoch(trainer.limit_train_batches):
             trainer.val_check_interval = self.recipe.validation.every_steps * self.recipe.batch.accumulate
-            trainer.check_val_every_n_epoch = None  # so that it counts from the start of training
+            trainer.check_val_every_n_epoch = None  # count the interval from the start of training, not per epoch
 
     def train_dataloader(self) -> TrainingBatches:
         """This process's rows of each micro-batch."""

@@ -94,7 +94,7 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
     except RuntimeError as error:
         raise BadInput(Problem(f"the weights are not those of its recipe's model: {error}", str(file))) from None
     planned = _open_corpus(saved, file)
-    if planned and code and isinstance(model, Gpt):  # its fit may never have validated
+    if planned and code and isinstance(model, Gpt):  # a fit checks causality only if it validates
         tokens = next(planned.validation_batches())["tokens"][0]
         if sees_later_tokens(model, tokens, saved.vocab_size):
             raise BadInput(Problem("its activation lets the model see later tokens", str(file), hint="use only dim=-1"))
@@ -153,9 +153,12 @@ def _weights_of_model(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
 
 
 def _open_corpus(saved: Saved, file: Path) -> Plan | None:
-    """Returns a plan with the model's training corpus, or None if that is unavailable and the step was validated."""
+    """Returns a plan with the model's training corpus.
+
+    If the corpus is unavailable, returns None if the checkpoint has a validation loss, and raises BadInput otherwise.
+    """
     record = saved.record
-    recipe = saved.recipe.model_copy(update={"start": None})  # the weights no longer need their parent
+    recipe = saved.recipe.model_copy(update={"start": None})  # the run that training started from is not needed
     if recipe.tokenizer.file and "tokenizer" in record:
         kept = cached_tokenizer(Tokenizer.from_str(record["tokenizer"]), file.name)
         recipe = recipe.model_copy(update={"tokenizer": recipe.tokenizer.model_copy(update={"file": str(kept)})})
@@ -224,7 +227,8 @@ def _describe(writer: RunWriter, recipe: Recipe, saved: Saved) -> None:
     data = record["data"].copy()
     data["vocabulary_size"] = saved.vocab_size
     if recipe_deviations := record.get("departures"):
-        # Runs are paired by this hash, and so are all runs derived from them.
+        # Runs are paired by their data hash. Adding the deviations to it keeps this run, and all runs derived from it,
+        # from being paired with unmodified runs.
         data["tokens_hash"] = data["hash"]
         data["departures"] = recipe_deviations
         data["hash"] = identity_hash({"tokens": data["hash"], "departures": recipe_deviations})

@@ -1,4 +1,7 @@
-"""The hooks with which Lightning's Trainer runs actbench's training step, resumes exactly, and saves the record."""
+"""The hooks with which Lightning's Trainer runs actbench's training step, resumes exactly, and saves the record.
+
+The *record* is the metadata that actbench adds to a checkpoint (see record.py).
+"""
 
 import json
 import sys
@@ -159,7 +162,7 @@ class TrainingModule(RecipeModule):
         self._stop_at_end()
 
     def on_before_batch_transfer(self, batch: Batch, dataloader_idx: int) -> Batch:
-        """Fetches the current step's batch if the loader is a `TrainingStream`, which would restart on resume."""
+        """Fetches the batch by index if the loader is a `TrainingStream`, whose iterator would restart on resume."""
         loader = self.trainer.train_dataloader
         if self.trainer.training and isinstance(loader, TrainingStream):
             return loader.batch(self._next_batch)
@@ -212,7 +215,8 @@ class TrainingModule(RecipeModule):
 
     def on_save_checkpoint(self, checkpoint: dict[str, Any]) -> None:
         """Adds the recipe and the tokenizer. The checkpoint is that of the last whole step."""
-        # OnExceptionCheckpoint would replace the file that a refused fit was to resume from, with a state of step 0.
+        # If the fit was rejected before it began, save nothing. OnExceptionCheckpoint would otherwise overwrite the
+        # checkpoint being resumed with the state at step 0.
         if self.trainer.interrupted and not self._has_begun and (error := sys.exception()):
             raise error
         checkpoint[record.KEY] = json.dumps({**self._record, "recipe": self.recipe.model_dump(mode="json")})

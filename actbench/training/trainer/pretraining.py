@@ -1,4 +1,8 @@
-"""A recipe's language model as a LightningModule."""
+"""A recipe's language model as a LightningModule.
+
+The module also keeps a *record* of its training (see record.py), which is saved in each checkpoint. The record's *rows*
+become the lines of metrics.jsonl when the checkpoint is imported as a run.
+"""
 
 import json
 import math
@@ -53,8 +57,8 @@ from actbench.training.trainer.watch import (
 )
 from actbench.training.warm_start import follows_a_swap
 
-# The `trust_code` of a running `load_from_checkpoint`, else None. Lightning hands a constructor only the arguments
-# that it names, and a subclass's will not name this one.
+# The `trust_code` argument while `load_from_checkpoint` runs, else None. It cannot be a constructor argument: Lightning
+# passes only the arguments in the constructor's signature, and a subclass's signature would not include it.
 _trust_code: ContextVar[bool | None] = ContextVar("trust_code", default=None)
 
 
@@ -80,7 +84,7 @@ class PretrainingModule(TrainingModule):
             vocab_size = tokens.facts["vocabulary_size"]
         if _trust_code.get() is None:
             model = initial_model(recipe, vocab_size)
-        else:  # the checkpoint has all the weights; the run that it started from may be gone, or hold code of its own
+        else:  # the checkpoint has all weights; skip the parent run, which may be missing or contain untrusted code
             model = build(recipe.model, vocab_size, recipe.context_length, recipe.seed)
             model.recompute = recipe.hardware.checkpoint_activations
         super().__init__(model, recipe)
@@ -96,7 +100,7 @@ class PretrainingModule(TrainingModule):
         self._first_step = 0  # of this fit
         self._step_began = 0.0
         self._unrecorded: list[Tensor] = []  # the losses since the last row
-        self._has_validated = False  # "validation_loss" is the model's own, and not one that a subclass has logged
+        self._has_validated = False  # whether "validation_loss" is the model's own loss, rather than a subclass's
 
     @classmethod
     def load_from_checkpoint(cls, *arguments: Any, trust_code: bool = False, **keywords: Any) -> Self:
@@ -120,7 +124,7 @@ class PretrainingModule(TrainingModule):
         if stage != "fit":
             return
         check_agreement(trainer, self.recipe)
-        with muted():  # PretrainingData gives the warnings, but a user's loader checks nothing
+        with muted():  # needed with a user's own loader; muted because PretrainingData logs the same warnings
             check_activations(self.recipe)
         warn_of_unsafe_arguments(trainer, self._arguments)
         self._check_modules()
@@ -270,7 +274,7 @@ class PretrainingModule(TrainingModule):
         # Before its first step, a resumed fit may score only the rest of a validation that was interrupted.
         if self._stage != "fit" or trainer.sanity_checking or not is_whole or self.global_step == self._first_step:
             return
-        if not self._has_validated:  # the import measures the loss itself
+        if not self._has_validated:  # `runs import` will measure the loss instead
             return
         step, rows = self.global_step, self._record["rows"]
         loss = float(trainer.callback_metrics.get("validation_loss", math.nan))
@@ -290,7 +294,7 @@ class PretrainingModule(TrainingModule):
             self._watch.report_change("weights", self._record)
         if self._stage != "fit" and self._as_trained not in (None, _checksums(self.model)):
             note_deviation(self._record, "its weights were changed after training")
-            # What was measured at the last step is no longer true, so the import measures again.
+            # The last step's measurements are out of date. Drop them, so that `runs import` measures again.
             rows = self._record.get("rows", [])
             rows[:] = [row for row in rows if row["kind"] == "train" or row["step"] != self.global_step]
         super().on_save_checkpoint(checkpoint)

@@ -110,7 +110,7 @@ def uncompiled_name(name: str) -> str:
 
 
 def check_tokenizer(of_model: str, of_data: str) -> None:
-    """Raises BadInput if two tokenizers, given as JSON, differ. The error names a file that holds the model's."""
+    """Raises BadInput if two tokenizers, given as JSON, differ. The error names a file with the model's tokenizer."""
     tokenizer = Tokenizer.from_str(of_model)
     if identity(tokenizer) != identity(Tokenizer.from_str(of_data)):
         hint = f"to use the model's tokenizer, set tokenizer.file={cached_tokenizer(tokenizer, 'the model')}"

@@ -76,7 +76,7 @@ def just_before_update(optimizer: Optimizer, check: Callable[[Optimizer], None])
 
 
 def weight_norms(model: nn.Module) -> Tensor:
-    """Returns each weight's norm, as a fingerprint. Coefficients are skipped, since some clamp themselves."""
+    """Returns each weight's norm, as a fingerprint. Skips activation coefficients, which an activation may clamp."""
     activations = [module for module in model.modules() if isinstance(module, Activation)]
     coefficients = {coefficient for activation in activations for coefficient in activation.parameters()}
     return torch.stack([weight.detach().norm() for weight in model.parameters() if weight not in coefficients])

@@ -1,4 +1,8 @@
-"""The advice that ends `actbench try`: what to do next with an activation, and whether its difference holds."""
+"""The advice that ends `actbench try`: what to do next with an activation, and whether its difference holds.
+
+A `Result` compares an activation with the baseline in one *setting*, a model and its training recipe. Its *standing*
+combines the unscaled and the scale-matched verdict; `ScaleVerdict` in analysis/trials.py explains the values.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -16,7 +20,8 @@ from actbench.trial.results.result import Result
 from actbench.trial.results.table import DIGITS
 
 MANY_SEEDS = 60  # ten times the default
-ONLY_OUTPUT_MATCHED = (NO_INPUT_SCALE, DISTANT_BEND, LEAVES_CONSTANT)  # the caveats for which c is matched, but not k
+# With these caveats, scale matching sets the output scale c in c f(kx), but not the input scale k.
+ONLY_OUTPUT_MATCHED = (NO_INPUT_SCALE, DISTANT_BEND, LEAVES_CONSTANT)
 
 
 class Commands(NamedTuple):
@@ -250,7 +255,7 @@ def ladder_conclusion(
 
 
 def _after_ladder(trend: Trend | None, results: Sequence[Result], baseline: str, commands: Commands) -> str:
-    """Returns the advice to append to the sentence on the trend, which covers only the scale-matched difference."""
+    """Returns the advice that follows the trend sentence. That sentence covers only the scale-matched difference."""
     top = results[-1]
     if top.standing in WINS:
         smallest = f" {_smallest_gain(results)}" if wins_everywhere(results) else ""
@@ -264,7 +269,7 @@ def _after_ladder(trend: Trend | None, results: Sequence[Result], baseline: str,
 
 
 def _conclusion_without_trend(results: Sequence[Result], baseline: str) -> Conclusion | None:
-    """Returns the conclusion if no trend over the settings can be tested, as after failed runs, or else None."""
+    """Returns the conclusion when no trend can be tested, for example after failed runs. Otherwise returns None."""
     name = results[0].label
     by_standing = grouped(results, lambda result: result.standing)
     if "failed runs" in by_standing:

@@ -1,4 +1,8 @@
-"""Turns a trial's runs into rows of results: each activation against the baseline, unscaled and scale-matched."""
+"""Turns a trial's runs into rows of results: each activation against the baseline, unscaled and scale-matched.
+
+A *setting* is a model and its training recipe. A *cohort* is a group of runs that may be compared with each other, and
+a *variant* is a cohort's runs with one activation, one per seed.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -65,7 +69,7 @@ def _comparisons_by_setting(trial: Trial, graph: Graph) -> Iterator[tuple[Settin
 
 
 def _compare_setting(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> ComparisonSet:
-    """Runs the statistical tests of one setting. They are requested by label, and only finished runs have labels."""
+    """Runs the statistical tests of one setting. Tests name variants by label, and only finished runs have labels."""
     study = graph.study
     finished, _without_results = cohorts_by_result(runs, study.chosen)
     variants = _Variants(graph, finished)
@@ -102,7 +106,10 @@ def _attempt(node: Node) -> Run:
 
 
 def _with_worth(result: Result, baseline: Variant | None, shorter: ShorterRuns) -> Result:
-    """Adds the equivalent in training tokens: the activation at its recommended scale against the unscaled baseline."""
+    """Adds `worth`, the loss difference expressed as an equivalent in training tokens.
+
+    The difference is between the activation at its recommended scale and the unscaled baseline.
+    """
     if result.failures and not result.is_used_scaled:
         return result
     variant, difference = result.variant, result.as_written

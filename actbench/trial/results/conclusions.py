@@ -13,7 +13,7 @@ class ActivationResults(NamedTuple):
 
     text: str  # the activation as it was typed
     rows: Sequence[Result]  # one for each setting in which it has a result
-    missing: str  # the name of the first planned model in which it has no result; empty if there is none
+    missing: str  # the first planned model in which it has no result, by name; empty if no result is missing
     baseline: str
     commands: Commands
 

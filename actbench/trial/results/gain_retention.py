@@ -1,4 +1,7 @@
-"""The advice of the default trial, which says whether an early gain persists in the long runs or fades."""
+"""The advice of the default trial, which says whether an early gain persists in the long runs or fades.
+
+A result's *standing* combines its unscaled and scale-matched verdicts (see `ScaleVerdict` in analysis/trials.py).
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,7 @@
-"""One row of `actbench try`: an activation against the baseline, with its unscaled and scale-matched verdicts."""
+"""One row of `actbench try`: an activation against the baseline, with its unscaled and scale-matched verdicts.
+
+In names, "written" means unscaled and "matched" means scale-matched. A row's *standing* combines the two verdicts.
+"""
 
 from dataclasses import dataclass
 from typing import TypedDict
@@ -66,7 +69,7 @@ class Result(Evidence):
     model: str
     text: str  # the activation as it was typed
     variant: Variant  # the unscaled runs, or the scale-matched runs if no unscaled run is finished
-    matched: Variant | None  # the scale-matched runs; may be `variant` itself, or an equal activation's runs
+    matched: Variant | None  # the scale-matched runs; may be `variant`, or shared with an equivalent activation
     loss: Spread
     scale: Scale  # the constants that match it to GELU's scale
     baseline_scale: Scale
@@ -98,7 +101,7 @@ class Result(Evidence):
     def is_short(self) -> bool:
         """Whether the model was trained from scratch on fewer than ten tokens per parameter.
 
-        A gain in longer runs can still fade with more training.
+        Even if this is false, a gain can still fade with more training.
         """
         return is_short(self.variant.first)
 

@@ -29,7 +29,10 @@ def conclusions(trial: Trial, baseline: str, results: Sequence[Result], site: st
 
 
 def worth_sentences(trial: Trial, results: Sequence[Result]) -> list[str]:
-    """Returns each candidate's difference in the widest model as an equivalent in training tokens, if measured."""
+    """Returns a sentence per candidate that converts its loss difference in the widest model into training tokens.
+
+    Candidates for which this was not measured are skipped.
+    """
     sentences = []
     for text, rows in grouped(results, lambda result: result.text).items():
         widest = rows[-1]

@@ -64,7 +64,7 @@ class TrialSummary:
 
     @property
     def worth(self) -> list[str]:
-        """For each activation in `activations`, its difference as an equivalent in training tokens, if measured."""
+        """For each activation in `activations`, its loss difference expressed in training tokens, if measured."""
         return worth_sentences(self.trial, self.results)
 
     @property
@@ -201,7 +201,7 @@ class TrialSummary:
         return units_lines(self.units, self.baseline)
 
     def _rows_with_verdicts(self) -> list[ResultFacts]:
-        """Returns the JSON rows. Scripts read their verdicts here, so those of short runs become "not shown"."""
+        """Returns the JSON rows. Short runs get the verdict "not shown", so that no script takes them as conclusive."""
         rows = _rows(self.results)
         short_models = {result.model for result in self.first_look}
         for row in rows:
@@ -253,7 +253,7 @@ def _coefficients_lr(result: Result, spec: ActivationSpec) -> float | None:
 
 
 def _coefficient_settings(result: Result) -> list[str]:
-    """Returns a Python comment with the coefficients' own optimiser settings, which `training_lines` omits, if any."""
+    """Returns a Python comment listing any optimiser settings for the coefficients, as `training_lines` omits them."""
     keys = {"activation", "activation_overrides"}
     settings = result.recipe.optimizer.model_dump(include=keys, exclude_defaults=True)
     if not settings or not result.variant.first.info["model"]["activation_parameters"]:

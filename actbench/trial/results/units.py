@@ -1,4 +1,7 @@
-"""Two measurements that `try` shows beside the loss: active neurons (CETT) and max activation."""
+"""Two measurements that `try` shows beside the loss: active neurons (CETT) and max activation.
+
+A *unit* is a hidden neuron of a feed-forward block, and a *slot* is an activation site, such as one layer.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -34,7 +37,7 @@ class Units(NamedTuple):
     width: float
     largest_input: float
     largest_arguments: list[float]
-    equals_baseline: bool  # within `largest_arguments`, such as a clamped gate whose bounds are never reached
+    equals_baseline: bool  # for all inputs up to `largest_arguments`, as when a gate's clamp is never reached
 
     def __str__(self) -> str:
         return f"{self.percent_needed:.0f}% ({self.percent_needed * self.width / 100:.0f} of {self.width:.0f})"
