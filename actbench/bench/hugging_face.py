@@ -1,4 +1,7 @@
-"""Hugging Face's side of `bench peers`: its Trainer as documented, on the same data in the same order."""
+"""The Hugging Face workloads that `bench peers` times.
+
+They use the Trainer as documented, and get the same data in the same order as actbench's workloads.
+"""
 
 from collections.abc import Iterable
 from itertools import chain
@@ -100,7 +103,7 @@ def finetune(
 
 
 def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, steps: int) -> dict[str, Any]:
-    """Tokenises rows and joins them to sequences with `datasets.map`, as the library's example run_clm.py does."""
+    """Tokenises rows and packs them into sequences with `datasets.map`, like Hugging Face's example run_clm.py."""
     datasets.disable_progress_bars()
     tokenize = PreTrainedTokenizerFast(tokenizer_file=str(tokenizer), model_input_names=["input_ids", "attention_mask"])
 
@@ -120,7 +123,7 @@ def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, steps: int) -
 
 
 def _with_weights(peer: Any, model: Bert | Gpt, recipe: Recipe, **settings: Any) -> Any:
-    """A model of the class `peer` with the same size and weights; only a classifier head may be newly initialised."""
+    """Copies `model` into the Hugging Face class `peer`. Only a classifier head may be newly initialised."""
     kind = "bert" if isinstance(model, Bert) else "gpt2"
     config = write_config(vars(recipe.model), kind, len(model.tokens.weight), recipe.batch.length)
     config.update({KEYS[kind].activation: "gelu", **settings})
@@ -136,7 +139,7 @@ def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any
         output_dir=str(folder / "trainer"),
         use_cpu=not has_cuda(),
         train_sampling_strategy="sequential",
-        logging_steps=1,  # as on actbench's side
+        logging_steps=1,  # actbench's workloads also log every step
         save_strategy="no",
         report_to=[],
         disable_tqdm=True,
@@ -163,7 +166,7 @@ def _rows(batch: Batch) -> list[dict[str, Any]]:
 
 
 def _examples(encoded: EncodedExamples, order: Iterable[int], padding: str) -> list[dict[str, Any]]:
-    """Examples as a tokenizer returns them: padded to the same length, or for the collator to pad."""
+    """Returns examples in a tokenizer's output format, either padded to a fixed length or left for the collator."""
     rows = []
     for number in order:
         start, stop = (int(offset) for offset in encoded.offsets[number : number + 2])

@@ -110,8 +110,9 @@ class Optimisation:
     hardware: overrides for Hardware. If `modules`, `groups` and `hardware` are all empty, two processes are compared,
         one of which returns freed memory to the OS.
     tolerance: the largest acceptable relative difference between the losses with and without the optimisation.
-    model: settings of the model in which it is measured.
-    needs: "compiler"; "cpu" if it applies only to CPUs; "bf16" if bf16 must be the faster precision.
+    model: settings of the model in which the optimisation is measured.
+    needs: what the machine must offer. "compiler": a compiler; "cpu": training on the CPU; "bf16": bf16 that is faster
+        than fp32.
     """
 
     name: str

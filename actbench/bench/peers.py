@@ -1,4 +1,7 @@
-"""`actbench bench peers`: actbench's speed-up over alternative tools."""
+"""`actbench bench peers`: actbench's speed-up over alternative tools, called peers.
+
+A comparison has two sides, actbench and a peer. Each runs in its own process, and they take turns of a few steps.
+"""
 
 import itertools
 import json
@@ -26,12 +29,12 @@ from actbench.nn.matmul import cpu_has
 
 ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("sides", "hugging_face", "plain_loop"))
 UNITS = {"pretrain": "tokens", "finetune": "examples", "pack": "MB"}
-# Steps per turn. Fine-tuning batches differ in length, and on a GPU one step is too short to time.
+# Steps per turn. A turn needs several in fine-tuning, where batch lengths vary, and on a GPU, where one is too short.
 STEPS = {"cpu": {"pretrain": 1, "finetune": 5, "pack": 1}, "cuda": {"pretrain": 20, "finetune": 20, "pack": 1}}
 TEXT_BYTES = 8_000_000  # size of the corpus to tokenise
 BATCH = 32  # fine-tuning batch size
 GPT2_SMALL = {"n_layers": 12, "d_model": 768, "n_heads": 12, "d_ff": 3072, "vocabulary": 50257, "length": 1024}
-NEW_WORD_EVERY = 100  # without new words, the tokenizer's cache would serve all of a repeated text
+NEW_WORD_EVERY = 100  # without new words, every word of a repeated corpus would be in the tokenizer's cache
 LEGEND = (
     "Times faster is the other tool's time divided by actbench's, as the median over rounds [quartiles]; ✗ marks a "
     "missed target. The small models' targets apply only on a CPU with AMX, and the gpt-125m targets only on a GPU. "
@@ -42,7 +45,7 @@ LEGEND = (
 
 @dataclass(frozen=True)
 class Peer:
-    """An alternative implementation of actbench's function `work`. `subject` is a model family or a GLUE task.
+    """Another tool's implementation of the workload named by `work`. `subject` is a model family or a GLUE task.
 
     A `large` peer has the size of GPT-2 small. It is meant for a GPU, so it is measured only if requested by name.
     """
@@ -167,7 +170,7 @@ def _target_applies(peer: Peer) -> bool:
 def prepare(peer: Peer, steps: int, folder: Path, glue: Path | None) -> tuple[Json, float]:
     """Prepares the data, so that neither side is timed for it.
 
-    Returns the arguments of both sides for `steps` steps, and the size of one step in its UNITS.
+    Returns the arguments with which both sides run `steps` steps, and the amount of work per step, in UNITS[peer.work].
     """
     if peer.work == "finetune":
         available = len(load_glue(peer.subject, glue).train) // 2 // BATCH * BATCH

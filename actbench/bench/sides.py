@@ -1,5 +1,7 @@
 """Code for benchmark subprocesses: the Gate that pauses them between turns, and actbench's own workloads.
 
+A side is one of the implementations being compared. The sides take turns: one runs a few steps while the others wait.
+
 torch is imported only for training, so that it adds neither time nor memory to the tokenisation benchmark.
 """
 
@@ -31,7 +33,10 @@ class Turn(NamedTuple):
 
 
 class Gate:
-    """Pauses a subprocess between turns. Call `step_done` after each step; the parent sends the steps per turn."""
+    """Pauses a subprocess between turns. Call `step_done` after each step.
+
+    The parent process starts a turn by sending the number of steps to take.
+    """
 
     def __init__(self, pipe: Connection):
         self.pipe = pipe
@@ -61,7 +66,7 @@ class Gate:
 
 
 def serve(pipe: Connection, function: str, arguments: dict[str, Any]) -> None:
-    """Calls `function`, "module:name", with a gate and the arguments, and sends its result or error."""
+    """Calls `function` (given as "module:name") with a Gate and `arguments`, and sends back its result or error."""
     os.setsid()  # Ctrl-C reaches only the parent, which then kills this process group
     null = os.open(os.devnull, os.O_WRONLY)  # keeps library output off the parent's terminal
     os.dup2(null, 1)

@@ -58,7 +58,7 @@ def hardware() -> Hardware:
 def small_recipe(
     family: str, *, steps: int = 1, sequences: int = 64, length: int = 128, vocabulary: int = 8192, **model: Any
 ) -> Recipe:
-    """A recipe for a "bert" or "gpt" of 4 layers of width 256, unless the keys of `model` say otherwise.
+    """A recipe for a "bert" or "gpt" of 4 layers of width 256, unless `model` overrides these sizes.
 
     The learning rate is constant; validation and checkpointing happen only after the last step.
     """
@@ -73,7 +73,7 @@ def small_recipe(
         "budget": {"steps": steps},
         "optimizer": {"lr": 5e-4},
         "schedule": {"kind": "constant", "warmup_fraction": 0.0},
-        "hardware": {"device": machine.device, "compile": "always" if machine.compiled else "never"},  # as a long run
+        "hardware": {"device": machine.device, "compile": "always" if machine.compiled else "never"},  # as in long runs
         "validation": {"sequences": sequences, "every_steps": NEVER},
         "checkpoint": {"every_steps": NEVER},
         "logging": {"every_steps": 1},
@@ -84,7 +84,7 @@ def small_recipe(
 def random_batch(
     section: BertSection | GptSection, sequences: int, length: int, vocabulary: int, device: str = "cpu"
 ) -> Batch:
-    """Random tokens, masked for BERT, the same in every call."""
+    """Returns a batch of random tokens from a fixed seed. For a BERT, some of the tokens are masked."""
     tokens = np.random.default_rng(0).integers(0, vocabulary, sequences * length + 1)
     source: Sequences = CausalSequences(tokens, length)
     if isinstance(section, BertSection):
@@ -138,9 +138,10 @@ class TrainingStep(Loop):
 
 
 def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Results:
-    """Times `steps` steps of the recipe and compares them with the peak `tflops`, which is measured if None.
+    """Times `steps` steps of the recipe, and compares the achieved FLOP/s with the hardware's peak.
 
-    `began` is the command's start time, from time.perf_counter. Only the token cache is written.
+    `tflops` is that peak; if it is None, the peak is measured. `began` is the command's start time, from
+    time.perf_counter. Nothing is written to disk except the token cache.
     """
     batch = f"{recipe.batch.sequences} x {recipe.batch.length}"
     settings = {"steps": steps, "warm_up": WARM_UP, "profiled": PROFILED_STEPS, "batch": batch}

@@ -27,7 +27,7 @@ N = TypeVar("N", int, float)
 
 PLOT_ROWS, MAX_COLUMNS, INDENT = 12, 72, 14  # the layout of `show`
 MAX_VALUES = 6  # initial values shown per parameter
-DOTS = ((0x01, 0x02, 0x04, 0x40), (0x08, 0x10, 0x20, 0x80))  # of a Braille character, by column, then by row
+DOTS = ((0x01, 0x02, 0x04, 0x40), (0x08, 0x10, 0x20, 0x80))  # the bit of each Braille dot: DOTS[column][row]
 
 app = typer.Typer(no_args_is_help=True, help="List, inspect and check activation functions.")
 
@@ -309,11 +309,11 @@ def fit(
         print_json({**request, **vars(fitted), "output": output and str(output)})
         return
     coefficients = [
-        f"{key}: {[float(f'{value:.9g}') for value in values]}"  # fp32's digits
+        f"{key}: {[float(f'{value:.9g}') for value in values]}"  # 9 digits represent any fp32 value exactly
         for key, values in (("numerator", fitted.numerator), ("denominator", fitted.denominator))
     ]
     options = [f"init: {output}"] if output else [f"version: {version}", f"degrees: {list(m_n)}", *coefficients]
-    if interval[0] < 0 < interval[1] and interval != (-3, 3):  # raf's default range, where `outside` begins
+    if interval[0] < 0 < interval[1] and interval != (-3, 3):  # (-3, 3) is the default of raf's `range`
         options.append(f"range: {list(interval)}")
     recipe = ["model:", "  activation:", "    name: raf", *(f"    {option}" for option in options)]
     print("\n".join([title, errors, *coefficients, "", "in a recipe:", *recipe]))

@@ -1,4 +1,7 @@
-"""`actbench analyze`: inspect the models of finished runs."""
+"""`actbench analyze`: inspect the models of finished runs.
+
+Results are grouped into variants. A variant is a set of runs with the same settings and activation, one per seed.
+"""
 
 from __future__ import annotations
 
@@ -216,7 +219,7 @@ def _analyze(
 
 
 def _models(options: AnalysisOptions) -> dict[str, Run]:
-    """The runs to analyse, by their IDs. A published model is imported, and keeps the name that the user gave."""
+    """Returns the runs to analyse, keyed by ID. A published model is imported, and keyed by its hf:MODEL argument."""
     from actbench.evaluation.kinds import check_pretrained
 
     published = [reference for reference in options.run if reference.startswith(PUBLISHED)]
@@ -232,7 +235,7 @@ def _models(options: AnalysisOptions) -> dict[str, Run]:
 
 
 def _check_one_corpus(runs: list[Run]) -> None:
-    """Raises BadInput if the runs' held-out data are from different corpora, which makes their rows incomparable."""
+    """Raises BadInput if the runs' held-out data are from different corpora, so that results are not comparable."""
     run_of = {}
     for run in runs:
         data: Mapping[str, Any] = run.info["data"]

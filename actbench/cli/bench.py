@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def _writable(paths: list[Path] | None) -> list[Path] | None:
-    """Returns the paths. Raises BadInput, before anything is measured, if the results cannot be written to one."""
+    """Returns the paths. Raises BadInput, before anything is measured, if any of them cannot take the results."""
     problems = []
     for path in paths or []:
         if path.suffix not in (".md", ".json"):

@@ -180,7 +180,7 @@ def perplexity(
     results = []
     for done in evaluate(plans):
         facts = {"length": done.recipe.batch.length, **_facts(done)}  # the summary's own length, if any, overrides this
-        if facts.get("trained_share") is None:  # the training data may be available by now
+        if facts.get("trained_share") is None:  # the training data may have become available since the evaluation
             text = Text(measured[done.folder], tuple(corpus or ()), literal_end_of_text)
             facts["trained_share"] = text.trained_share()
         results.append({key: facts.get(key) for key in keys})
@@ -191,7 +191,7 @@ def perplexity(
 
 
 def _perplexity_row(result: dict[str, Any]) -> list[str]:
-    """Returns a result's cells. The corpus cell notes any overlap with the training data, and unknown tokens."""
+    """Returns a result's table cells. The corpus cell warns of unknown tokens and of overlap with the training data."""
     from actbench.config.corpus import TOLERATED_SHARE
     from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN
 

@@ -1,4 +1,8 @@
-"""`actbench finetune`: fine-tune a pre-trained BERT or GPT."""
+"""`actbench finetune`: fine-tune a pre-trained BERT or GPT.
+
+The options are converted to a follow-up: the downstream job that a study would run on a pre-trained model, here called
+the parent.
+"""
 
 from __future__ import annotations
 
@@ -208,9 +212,9 @@ def _task_names(text: str, known: list[str], groups: Mapping[str, Sequence[str]]
 
 
 def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
-    """Checks the options before it loads the tasks' data, fine-tunes, and prints the scores.
+    """Fine-tunes on the tasks and prints the scores. The options are validated before any task's data is loaded.
 
-    `task_keys` specifies the tasks and their data, with the keys of a study's downstream job.
+    `task_keys` specifies the tasks and their data, using the same keys as a downstream job in a study file.
     """
     from actbench.analysis.aggregates import FinetuneResult, mean_over_tasks
     from actbench.analysis.cohorts import grouped
@@ -329,7 +333,7 @@ def _parent(options: FinetuneOptions) -> Run | ImportPlan:
 
 
 class OverTasks(TypedDict):
-    """The mean over tasks, and which of them are synthetic or subsets."""
+    """The mean score over tasks, and which tasks are synthetic stand-ins or use only a subset of the published data."""
 
     tasks: list[str]
     mean: float
@@ -357,7 +361,7 @@ def _print_scores(
 ) -> None:
     """Prints a row for each task, metric and evaluation set, and then the mean over tasks, if there is one.
 
-    Given `choices` per task, also prints how many grid points were tried and which was chosen.
+    For a task with a grid search in `choices`, also prints how many grid points were tried and which was chosen.
     """
     from actbench.analysis.aggregates import how_counted
 

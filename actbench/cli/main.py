@@ -89,10 +89,13 @@ COUNTS = (
 
 
 class Command(TyperCommand):
-    """A command that takes synonyms, expands ~ and 1e3, and suggests equivalents for other tools' options."""
+    """A command that accepts SYNONYMS, ~ in paths and 1e3 for 1000, and has hints for other tools' options."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parses the arguments. Raises BadInput, with the equivalent, for another tool's option or a key of --set."""
+        """Parses the arguments.
+
+        Raises BadInput, with the equivalent as a hint, if an option belongs to another tool or is really a --set key.
+        """
         options = {name for parameter in self.params for name in (*parameter.opts, *parameter.secondary_opts)}
         words = [_expanded(word, previous) for previous, word in pairwise(["", *args])]
         words = [_with_own_name(word, options) for word in words]
@@ -127,11 +130,14 @@ def _refuse_other_tools_options(words: list[str], options: Collection[str], comm
 
 
 def _expanded(word: str, previous: str) -> str:
-    """Expands a leading ~, also in --runs=~/runs, which no shell expands, and an exponent in a count."""
+    """Expands a leading ~ in a value, and writes out a count such as 1e3 as 1000.
+
+    The ~ is also expanded in the form --runs=~/runs, which shells leave unchanged.
+    """
     option, equals, value = word.partition("=") if word.startswith("--") else ("", "", word)
     if (option or previous) in COUNTS and re.fullmatch(r"\d+(\.\d+)?[eE]\+?\d\d?", value):
         value = str(int(float(value))) if float(value).is_integer() else value
-    return f"{option}{equals}{os.path.expanduser(value)}"  # noqa: PTH111 (a URL stays as it is)
+    return f"{option}{equals}{os.path.expanduser(value)}"  # noqa: PTH111 (Path would alter a URL)
 
 
 def _translation(name: str, command: list[str]) -> str:
@@ -139,7 +145,7 @@ def _translation(name: str, command: list[str]) -> str:
     from actbench.config import FinetuneSettings, Recipe
     from actbench.config.reading.problems import find_key
 
-    if "activations" in command:  # its --set has the activation's options
+    if "activations" in command:  # there, --set takes an activation's options, not recipe keys
         return ""
     finetunes = "finetune" in command
     key = find_key(name, FinetuneSettings if finetunes else Recipe)
@@ -188,7 +194,7 @@ app = command(COMMANDS)
 
 
 def main() -> None:
-    """Runs the command: exit 0 done, 1 failed run, 2 bad input, 128 + n stopped by signal n."""
+    """Runs the command. Exits with 0 on success, 1 if a run failed, 2 on bad input, and 128 + n after signal n."""
     keep_freed_memory()
     keep_threads_within_quota()
     let_threads_sleep()
@@ -221,7 +227,7 @@ def main() -> None:
             sys.exit(1 if is_full else 2)
         if not is_full:
             raise
-        with contextlib.suppress(OSError):  # the rest of stdout cannot be written at the end either
+        with contextlib.suppress(OSError):  # close stdout here, or flushing it at exit would fail too
             sys.stdout.close()
         say(f"error: cannot write any more: {error.strerror}")
         sys.exit(1)

@@ -1,4 +1,7 @@
-"""Options that several commands share, and the lookup of the runs that they name."""
+"""Options that several commands share, and the lookup of the runs that they name.
+
+A reference is an argument that names a run: its folder, its name or a prefix of it, or hf:MODEL for a published model.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
     from actbench.store import Run
 
 WHICH = Problem("which runs?", hint="give names, or --where with an expression, and not both")
-PUBLISHED = "hf:"  # as PREFIX in training/hf/import_model.py, which would import torch
+PUBLISHED = "hf:"  # duplicates PREFIX in training/hf/import_model.py, because that module imports torch
 
 
 def shared_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -78,7 +81,7 @@ MarginOption = Annotated[
         callback=positive,
     ),
 ]
-# The callback expands ~, which no shell has done if $ACTBENCH_RUNS comes from a .env file.
+# The callback expands ~, because $ACTBENCH_RUNS may come from a .env file and so never pass through a shell.
 RunsOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=user_path)
 ]
@@ -205,7 +208,10 @@ def matching_runs(folder: Path, where: str | None = None) -> list[Run]:
 
 
 def runs_to_compare(references: list[str] | None, folder: Path, where: str | None = None) -> list[Run]:
-    """The named runs, or else the matching ones. Grid-search runs do not count as an additional seed."""
+    """Returns the runs that `references` name or, without references, the runs that match `where`.
+
+    Tuning runs are left out unless there are no other runs, so that they do not count as an additional seed.
+    """
     from actbench.analysis.grids import GRID_SEED
 
     runs = find_runs(references, folder) if references else matching_runs(folder, where)
@@ -235,7 +241,7 @@ def with_tuned_lr(runs: list[Run]) -> TunedRuns:
 
 
 def readable_runs(folder: Path) -> list[Any]:
-    """The table of runs in the folder. Reports each unreadable run with the reason."""
+    """Returns the index record of each run in the folder. Reports each unreadable run with the reason."""
     from actbench.store.index import records
 
     table, damaged = records(folder)
@@ -292,7 +298,7 @@ class Models:
         return curves_of_files(self.coefficients, self.pretrained) if self.coefficients else curves_of_runs(runs)
 
     def only_run(self, purpose: str) -> Run:
-        """The single selected run. Raises BadInput, naming the purpose, for none, several, or coefficients."""
+        """Returns the selected run. Raises BadInput, naming `purpose`, unless exactly one run is selected."""
         runs = self._runs()
         if len(runs) != 1:
             raise BadInput(f"{purpose} draws one run" + (f", not {len(runs)}" if runs else ""))

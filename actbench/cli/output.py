@@ -1,4 +1,4 @@
-"""Prints facts and tables to a terminal, to files and as JSON, safely for any encoding."""
+"""Prints named values ("facts") and tables to a terminal, to files and as JSON, safely for any encoding."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def print_tables(
 
 
 def terminal_width(stream: TextIO | None = None) -> int:
-    """The width of the terminal that the stream, by default stdout, goes to; unlimited on a pipe, so nothing wraps."""
+    """Returns the terminal's width for `stream` (default: stdout). A pipe has unlimited width, so nothing wraps."""
     return shutil.get_terminal_size().columns if (stream or sys.stdout).isatty() else sys.maxsize
 
 
@@ -114,7 +114,8 @@ def print_rows(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
 def readable(name: str, value: Any) -> str:
     """Formats a value for display: scores in percent, bytes in MiB, seconds to a tenth, and counts with separators.
 
-    Other numbers get four decimals or three digits. A custom activation is shown without its file's path.
+    Other numbers get four decimals, or three significant digits if they are below 0.01, or no decimals from 1000 up.
+    A custom activation is shown without its file's path.
     """
     if name.partition(".")[0] in SCORES:
         if isinstance(value, float):
@@ -165,7 +166,7 @@ def plain_output() -> Iterator[None]:
     Live displays need control sequences, so they write to `sys.__stdout__`.
     """
     for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):  # None where it is closed
+        if isinstance(stream, io.TextIOWrapper):  # a closed standard stream is None
             stream.reconfigure(errors="ascii_fallback")
     original = sys.stdout
     if not isinstance(original, io.TextIOWrapper):
@@ -179,4 +180,4 @@ def plain_output() -> Iterator[None]:
         yield
     finally:
         sys.stdout = original
-        output.detach()  # writes what is left, and leaves the stream open
+        output.detach()  # flushes, and leaves the stream open

@@ -73,7 +73,7 @@ class ModelsOrFunctions(Models):
         for word, problem in not_found.items():
             _check_function(word, problem)
         for word in words:
-            if word not in not_found and not _is_known(word):  # "gelu" may be both, if a run's name begins so
+            if word not in not_found and not _is_known(word):  # "gelu" may also be the prefix of a run's name
                 message = f"'{word}' is a run, and '{next(iter(not_found))}' an activation"
                 raise BadInput(Problem(message, hint="draw runs and activations in two figures"))
         return words
@@ -205,7 +205,7 @@ def curves(
         raise BadInput(WHICH)
     named = find_runs_of_kind(run, runs, check_pretraining) if run else _pretraining_runs(None, runs, where)
     tuned = with_tuned_lr(named)
-    if run and len(tuned.runs) < len(named):  # the user has named the others too
+    if run and len(tuned.runs) < len(named):  # plot all named runs, even at other learning rates
         tuned = tuned._replace(runs=named, keys=[])
     against: list[Resource] = ["tokens", "seconds"] if x is None else ["seconds" if x == "time" else x]
     plot_curves(tuned.runs, output, against, tuned.keys)
@@ -254,7 +254,7 @@ def scaling(
 
 
 def _pretraining_runs(references: list[str] | None, folder: Path, where: str | None) -> "list[Run]":
-    """The pre-training runs among the named or matching ones, without tuning runs. Raises BadInput if there is none."""
+    """Returns the pre-training runs that `runs_to_compare` selects. Raises BadInput if there are none."""
     pretrained = [run for run in runs_to_compare(references, folder, where) if run.measure == "pretrain"]
     if not pretrained:
         place = f"--where {where}" if where else ""

@@ -69,7 +69,7 @@ def list_(
 
 
 def _all_summaries() -> dict[str, dict[str, str]]:
-    """A study's summary is its title, and a recipe's the first sentence of its file."""
+    """Returns a summary of each shipped file: the title of a study, or the first sentence of a recipe's file."""
     from actbench.config.reading.resolve import read_chain
     from actbench.config.shipped import shipped
 

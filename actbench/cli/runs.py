@@ -163,7 +163,7 @@ def remove(
 def _shown_as(key: str, task: str | None) -> str:
     """Returns the key that selects a value's format. Only a task's scores are shown in percent.
 
-    The headline of any other run is a perplexity or a measurement.
+    For a run without a task, the main result (its "headline") is a perplexity or another measurement.
     """
     return "result" if task is None and key.partition(".")[0] in ("score", "headline") else key
 

@@ -43,8 +43,9 @@ app = typer.Typer(no_args_is_help=True, help="Plan, train and report many runs a
 COLUMNS = ("run", "state", "done", "loss", "tokens/s", "left")
 NUMERIC = [column not in ("run", "state") for column in COLUMNS]
 STYLES = {"finished": "green", "running": "cyan", "failed": "red", "interrupted": "yellow"}
-URGENCY = {"running": 0, "failed": 1, "interrupted": 2}  # such models are listed first, in case not all rows fit
-ENDED = ("finished", "failed", "waiting")  # if nothing else is pending, a waiting downstream job has a failed parent
+URGENCY = {"running": 0, "failed": 1, "interrupted": 2}  # sort order of models, in case not all rows fit on the screen
+# "waiting" counts as ended: once nothing else is pending, a downstream job can only be waiting for a failed parent.
+ENDED = ("finished", "failed", "waiting")
 REFRESH_S = 2.0
 SUMMED: tuple[Literal["runs", "finished", "tokens", "disk_bytes"], ...] = ("runs", "finished", "tokens", "disk_bytes")
 
@@ -125,7 +126,7 @@ class StudyOptions:
         return open_study(self.location.file, self.runs, changes=self.all_changes())
 
     def where_it_ran(self) -> StudyOptions:
-        """Changes into the working directory of the study's last run, to which its paths are relative."""
+        """Changes to the directory from which the study was last run, since the study's paths are relative to it."""
         folder = self.location.working_folder
         if folder is None or folder == Path.cwd() or self.data or self.add or self.keys:
             return self
@@ -170,7 +171,7 @@ def run(
         if isinstance(opened, LocalLauncher):
             opened.prepare([job.recipe for job in loaded.jobs])
         graph = plan_graph(loaded, study.runs)
-        select(graph, only or ())  # a refused command must not replace the options of the last run
+        select(graph, only or ())  # validates --only first, so that an invalid command is not remembered
         remember(changes, study.location.file, graph.folder)
         outcome = run_study(
             graph,
@@ -339,7 +340,7 @@ def _training_time(hours: float | None) -> str:
     if hours >= 1:
         return f"about {hours:,.1f} hours"
     minutes = 60 * hours
-    if 0 < minutes < 1:  # starting and compiling, which the estimate leaves out, may take longer
+    if 0 < minutes < 1:  # start-up and compilation are not estimated, and may take longer than the training
         return "under a minute of training"
     return f"about {plural(round(minutes), 'minute')}"
 

@@ -1,4 +1,4 @@
-"""Settings of the approximation experiment, which fits networks with each activation to smooth functions."""
+"""Settings of the approximation experiment, in which small networks are trained to approximate smooth functions."""
 
 from itertools import product
 from typing import Annotated

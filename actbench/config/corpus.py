@@ -120,7 +120,7 @@ Corpus = Annotated[
 
 
 def reads_end_literally(corpus: Corpus) -> bool:
-    """Returns whether the corpus, or every part of it that has the key, sets `literal_end_of_text`."""
+    """Returns whether the corpus sets `literal_end_of_text`. In a mixture, all files and hub parts must set it."""
     parts = corpus.parts if isinstance(corpus, MixtureCorpus) else [corpus]
     values = [part.literal_end_of_text for part in parts if isinstance(part, FilesCorpus | HubCorpus)]
     return bool(values) and all(values)

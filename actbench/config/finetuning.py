@@ -38,7 +38,7 @@ SWAP_SETTINGS = ("activation_whiten", "activation_clip_apart")  # on by default 
 # These settings have an effect only if the coefficients are trained.
 COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay", *SWAP_SETTINGS)
 WHITENED_LR = 1e-3  # the default learning rate of whitened coefficients
-UNCLIPPED = {"clip_norm": None}  # the value for runs whose record lacks this setting
+UNCLIPPED = {"clip_norm": None}  # no clipping; also assumed for a run that did not record `clip_norm`
 
 
 def trained_kinds(mode: str) -> frozenset[str]:
@@ -127,7 +127,11 @@ class FinetuneSettings(Section):
 
 
 def with_swap_defaults(settings: S, *, swapped: bool, coefficients_learn: bool) -> S:
-    """Resolves the SWAP_SETTINGS and the learning rate of whitened coefficients. Settings with no effect are off."""
+    """Fills in the defaults of the SWAP_SETTINGS and of the learning rate of whitened coefficients.
+
+    `swapped` says whether the activation was swapped into a trained model. A setting that would have no effect is
+    switched off.
+    """
     whiten = swapped if settings.activation_whiten is None else settings.activation_whiten
     clip_apart = swapped if settings.activation_clip_apart is None else settings.activation_clip_apart
     changes: dict[str, Any] = {
@@ -195,7 +199,7 @@ class FinetuneGrid(Section):
         return tuple(name for name in type(self).model_fields if getattr(self, name) is not None)
 
     def points(self, settings: S, *, coefficients_learn: bool) -> list[S]:
-        """The settings with every combination of the grid's values, each once.
+        """Returns a copy of `settings` for each distinct combination of the grid's values.
 
         Settings of the coefficients are not varied if no coefficients are trained.
         """

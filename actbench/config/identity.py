@@ -24,7 +24,8 @@ DATA_PATH_KEYS: dict[str, Any] = {
     },
     "tokenizer": {"file"},
     "validation": {"sets"},
-    # The weights decide the positions. `skipped_sequences` differs between seeds, which must stay comparable.
+    # `positions` follows from the parent's weights. `skipped_sequences` varies with the seed, and runs that differ only
+    # in their seed must stay comparable.
     "start": {"run", "positions", "skipped_sequences"},
 }
 # Keys of `hardware` that change how a run is computed but affect its result only through rounding in sums.
@@ -40,7 +41,8 @@ def recipe_identity(recipe: Recipe) -> dict[str, Any]:
     if recipe.start and recipe.start.skipped_sequences:
         identity["start"]["skipped_sequences"] = recipe.start.skipped_sequences
 
-    # Two recipes may describe the same activations with different overrides, so every slot is listed.
+    # Two recipes may describe the same activations with different overrides, so the identity lists the activation
+    # of every slot (a layer, or the pooler).
     placed = placement(recipe.model)
     model = identity.setdefault("model", {})
     model.pop("activation_overrides", None)

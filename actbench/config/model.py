@@ -23,7 +23,7 @@ from actbench.activations.arguments import is_block
 from actbench.config.section import Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several, numbers_in
 
 MAX_LAYERS = 10_000
-MIN_LOCAL_HEAD = 8  # a narrower head has one fast rotary frequency, whose period cannot single out a position
+MIN_LOCAL_HEAD = 8  # a narrower head has only one fast rotary frequency, too few to single out a position
 NO_FEED_FORWARD = "layout hybrid has no feed-forward blocks"
 UNUSED_WIDTH = 1  # the placeholder `d_ff` of a model without feed-forward blocks
 
@@ -217,7 +217,7 @@ class ModelSection(Section):
 
     @property
     def activation_name(self) -> str:
-        """The name in studies and reports: the activation, or the attention if there are no feed-forward blocks."""
+        """The activation's name for studies and reports. A model without feed-forward blocks uses its `attention`."""
         return self.activation.name if self.has_feed_forward else self.attention
 
     @property

@@ -57,7 +57,7 @@ class ActivationOptimizerOverride(Selector, ActivationOptimizer):
         return self
 
     def over(self, base: ActivationOptimizer) -> ActivationOptimizer:
-        """Returns `base` updated with this override; setting a key resets its partner in ALTERNATIVES."""
+        """Returns `base` updated with this override. Setting one key of a pair in ALTERNATIVES resets the other."""
         fields = ActivationOptimizer.model_fields
         changes = {key: getattr(self, key) for key in fields if key in self.model_fields_set}
         resets: dict[str, Any] = {}

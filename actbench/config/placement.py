@@ -1,4 +1,7 @@
-"""Resolves each slot's activation, the optimiser settings of its coefficients, and the user's file it comes from."""
+"""Resolves each slot's activation, the optimiser settings of its coefficients, and a custom activation's source files.
+
+A slot is an activation site: "layers.0" is the first feed-forward block, and "pooler" is BERT's pooler.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ if TYPE_CHECKING:
     from actbench.config.schema import ActivationOptimizer, OptimizerSection, Recipe
 
 LAYER = "layers."
-EXPERT = ".expert."  # in slot names, where each expert of a layer has its own coefficients
+EXPERT = ".expert."  # appears in a slot's name if each expert of the layer has its own coefficients
 POOLER = "pooler"
 POOLER_DEFAULT = ActivationSpec(name="tanh")  # as in BERT
 
@@ -57,7 +60,7 @@ def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
 
 
 def written_placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
-    """Like `placement`, but `per_layer` is not yet replaced by each layer's index."""
+    """Like `placement`, but options with the value `per_layer` are not yet replaced by each layer's index."""
     if not model.has_feed_forward:
         return {}
     slots = slot_names(model.family, model.n_layers)
@@ -89,7 +92,7 @@ def coefficient_settings(section: OptimizerSection, slots: Sequence[str]) -> dic
 
 
 def selected_slots(selector: Selector, slots: Sequence[str]) -> list[str]:
-    """Returns the slots that a selector names. Raises BadInput, with the key "layers" or "slot", for a missing one."""
+    """Returns the slots that a selector names. Raises BadInput (key "layers" or "slot") if one is missing."""
     n_layers = sum(slot.startswith(LAYER) for slot in slots)
     hint = f"the model has layers 0-{n_layers - 1}"
     if selector.layers is not None:
@@ -140,7 +143,7 @@ def as_label(text: str) -> str:
         return text
     with suppress(BadInput):
         name, options = name_and_options(text)
-        if not text.startswith(name):  # "PolyNorm" is a user's class here: see `spelt_as_in_runs`
+        if not text.startswith(name):  # keep the spelling: "PolyNorm" may be a user's class (`spelt_as_in_runs`)
             name = text.partition("(")[0].rstrip()
         else:
             with suppress(BadInput):  # a user's activation may be named without its file
@@ -213,9 +216,9 @@ def with_copied_files(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:
 def find_copy(name: str, copy: Callable[[str], Path]) -> str:
     """Returns a recorded activation name with its file replaced by the path that `copy` gives for that file.
 
-    Raises BadInput for an import path, and for a name with parentheses, which could hide an import path. No run records
-    either, and importing it would execute untrusted code. A missing plug-in's "RAF" also raises, instead of being taken
-    for the built-in raf.
+    Raises BadInput for an import path, and for a name with parentheses, which could hide an import path. actbench never
+    records such names, and importing one would execute untrusted code. It also raises for a name such as "RAF" whose
+    plug-in is not installed, so that the name is not mistaken for the built-in raf.
     """
     if is_import_path(name) or name_and_options(name)[0] != name:
         raise BadInput(Problem(f"the run's activation '{name}' is neither installed as a plug-in nor kept in the run"))

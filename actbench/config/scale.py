@@ -1,5 +1,6 @@
 """Resolves `model.activation_scale: matched` into the two constants of each feed-forward block's activation.
 
+Scale matching replaces an activation f(x) with c f(k x), where the constants k and c match its scale to GELU's.
 The constants are part of the resolved recipe, so they are recorded with a run, hashed into its name, and restored.
 """
 
@@ -51,7 +52,7 @@ def with_inherited_scales(
 
 
 def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
-    """Maps each activation of a scale-matched model that cannot be fully matched to the reason why."""
+    """Returns the reason for each activation that cannot be fully scale-matched, by name. Empty if matching is off."""
     if model.activation_scale != "matched":
         return {}
     specs = [spec for slot, spec in written_placement(model).items() if slot != POOLER]
@@ -96,7 +97,7 @@ def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) 
     return match
 
 
-# A study calls this for every seed and learning rate. `code` is in the key because a user may edit the file.
+# A study calls this for every seed and learning rate. The hash `code` is in the cache key in case the source is edited.
 @functools.cache
 def _cached_match(name: str, code: str | None, options_json: str, near: int, std: float) -> Match:
     from actbench.activations.scale import match

@@ -345,7 +345,7 @@ class Recipe(Section):
 
     @property
     def needs_expert_load_pass(self) -> bool:
-        """Whether a micro-batch's loss depends on the rest of its step, which costs an extra forward pass."""
+        """Whether the load-balancing loss spans several micro-batches, which costs an extra forward pass."""
         moe = self.model.moe if isinstance(self.model, GptSection) else None
         return bool(moe and moe.load_balance and moe.load_balance_over == "step" and self.batch.accumulate > 1)
 

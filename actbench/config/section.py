@@ -29,7 +29,7 @@ class Section(BaseModel):
 
 
 def numbers_in(text: str, kind: str) -> list[int]:
-    """Parses "0,4-6" into distinct integers. Raises ValueError, whose message calls each a `kind`."""
+    """Parses "0,4-6" into distinct integers. Raises ValueError; `kind`, such as "seed", is the noun in its message."""
     numbers: dict[int, None] = {}
     for part in map(str.strip, text.split(",")):
         match = re.fullmatch(r"([0-9]{1,18})(?:-([0-9]{1,18}))?", part)

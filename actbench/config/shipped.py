@@ -1,4 +1,7 @@
-"""The recipes and studies that come with actbench: "nano/gpt" is recipes/nano/gpt.yaml, "findings" a study."""
+"""Finds the recipes and studies that ship with actbench by name, such as "nano/gpt" for recipes/nano/gpt.yaml.
+
+A study's name omits its folder, as in "findings".
+"""
 
 from pathlib import Path
 

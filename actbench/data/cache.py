@@ -26,7 +26,7 @@ from actbench.store.run import data_sha256
 
 FORMAT = 1
 META = "meta.json"
-ALWAYS_HASHED = 1 << 30  # bytes, hashed in a second or two; a larger file is hashed again only if it was modified
+ALWAYS_HASHED = 1 << 30  # bytes, which take a second or two to hash; larger files are rehashed only if modified
 ENTRY = re.compile(r"(builtin|texts|tokens)/[0-9a-f]{16,}|builtin/text")
 
 Build = Callable[[Path, Path], dict[str, Any]]
@@ -60,10 +60,11 @@ def work_folder(folder: Path) -> Path:
 
 
 def fetch(folder: Path, build: Build, title: str) -> Entry:
-    """Returns the entry in a folder; builds it with `build(new_folder, work) -> facts` if it is missing or damaged.
+    """Returns the entry in a folder. If it is missing or damaged, builds it by calling `build(new_folder, work)`.
 
-    `build` fills the new folder. It may keep intermediate results in `work`, and mark those that are complete with
-    `write_checksum`. Raises RunFailed if the cache cannot be written. Other errors of `build` propagate.
+    `build` fills the new folder and returns the entry's metadata. It may keep intermediate results in `work`, and call
+    `write_checksum` to mark them as complete. Raises RunFailed if the cache cannot be written. Other errors from
+    `build` propagate.
     """
     entry = open_entry(folder, verify=True)
     if entry is None:
@@ -189,7 +190,7 @@ def remove(folder: Path) -> int:
 
 
 def _on_disk(folder: Path) -> list[Path]:
-    """Returns those of an entry's folder and work folders that exist."""
+    """Returns the folders that an entry has on disk: its own folder and any work folders."""
     return [path for path in (folder, *folder.parent.glob(f"{folder.name}.*")) if path.is_dir()]
 
 

@@ -1,6 +1,7 @@
 """Adds `layer_idx: per_layer` to a recipe whose activation takes its layer's index as an argument.
 
-A run records that value. A stored run without it was trained with the argument's default, and is loaded that way.
+With `per_layer`, each layer receives its own index. A run records this setting. If a stored run lacks it, the run was
+trained with the argument's default, and is loaded with that default.
 """
 
 import functools
@@ -46,7 +47,7 @@ def unset_indices(model: BertSection | GptSection, name: str) -> list[str]:
 
 @functools.cache  # a study calls this for every run
 def _has_effect(cls: type, options_json: str, key: str, n_layers: int) -> bool:
-    """Whether the index changes any layer's output. An index without effect must not change the run's name."""
+    """Whether the index changes any layer's output. If not, it must stay out of the recipe and the run's name."""
     from actbench.activations.custom.rehearsal import behave_alike
 
     options = json.loads(options_json)

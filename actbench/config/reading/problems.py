@@ -79,7 +79,7 @@ def _nearest_literal(details: Any) -> str:
 
 
 def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> Key:
-    """Returns pydantic's location without the union tags that it inserts: only keys and indices of the user's data.
+    """Converts pydantic's error location to a path of keys and indices in the user's data, by dropping union tags.
 
     With `ends_in_key`, the last part is kept as a key even if the data do not contain it.
     """
@@ -128,7 +128,7 @@ def find_key(name: str, section: type[BaseModel]) -> str:
 
 
 def _known_keys(section: type[BaseModel], data: Any, path: Key = ()) -> Iterator[Key]:
-    """Every valid key for a file with this data; the data selects the member of each union."""
+    """Yields every key that is valid in `section`. For a union of sections, the tag in `data` selects the member."""
     for name, field in section.model_fields.items():
         yield (*path, name)
         choices = list(_sections(field.annotation))
@@ -168,7 +168,8 @@ def _sections(annotation: Any) -> Iterator[type[BaseModel]]:
 def activation_problems(source: Source) -> Iterator[Problem]:
     """Reports unknown activations, invalid options, and overrides of slots that do not exist.
 
-    Works on the raw data, so that these problems are reported together with schema errors.
+    A slot is an activation site: a layer or the pooler. This works on the raw data, so that these problems are reported
+    together with schema errors.
     """
     model = as_mapping(source.data.get("model"))
     optimizer = as_mapping(source.data.get("optimizer"))

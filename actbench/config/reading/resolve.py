@@ -63,7 +63,8 @@ def recipe_from(source: Source) -> Recipe:
     if problems:
         raise BadInput(problems)
     model = _with_file_contents(recipe.model, source)
-    # Only `warm_start_recipe` knows which activations the parent run trained. It sets the others' layer indices.
+    # In a warm start, all activations count as already trained here. Only `warm_start_recipe` knows which ones were
+    # swapped in, and it sets their layer indices.
     trained = [spec.name for spec in placement(model).values()] if recipe.start else []
     model = with_layer_indices(model, trained)
     if model.activation_scale == "matched":
@@ -78,7 +79,7 @@ def recipe_from(source: Source) -> Recipe:
 def _with_file_contents(model: BertSection | GptSection, source: Source) -> BertSection | GptSection:
     """Inlines the coefficient files that the model's activation options refer to. Raises BadInput.
 
-    A file with a set of options for each slot becomes overrides.
+    If a file has separate options for each slot (a layer or the pooler), each slot gets its own override.
     """
     slots = slot_names(model.family, model.n_layers)
     sets = _option_sets(model.activation, slots, source, "model.activation")
@@ -155,9 +156,9 @@ def read_chain(path: Path, seen: tuple[Path, ...] = ()) -> Source:
 
 
 def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--set") -> Source:
-    """Merges "a.b=c" overrides, in order, over `source`. Errors quote each as it was typed, after `option`."""
+    """Merges "a.b=c" overrides, in order, over `source`. Errors quote `option` and the override as typed."""
     problems = []
-    changes = Source({})  # merged first, since an option may precede the name it belongs to
+    changes = Source({})  # the overrides are combined first, since an activation's option may precede its name
     for override in overrides:
         key, equals, text = override.partition("=")
         key = key.strip()
@@ -196,9 +197,10 @@ def _keys(value: Any, key: str) -> Iterator[str]:
 
 
 def merge(base: Source, over: Source) -> Source:
-    """Merges `over` onto `base`. Mappings are merged, also into a list by index, and other values are replaced.
+    """Merges `over` onto `base`. Mappings are merged key by key, and other values are replaced.
 
-    In the result, activations have their registered names, and their options are keys.
+    A mapping whose keys are list indices is merged into those items of the list. In the result, activations have their
+    registered names, and their options are separate keys.
     """
     return with_plain_names(_merge_as_spelt(base, over))
 
@@ -239,7 +241,7 @@ def _are_spellings(first: Any, second: Any) -> bool:
     """Whether these are two different spellings of one activation's name, as raf and RAF are."""
     if not (isinstance(first, str) and isinstance(second, str)) or first == second:
         return False
-    return folded(first) == folded(second) and plain_name(first) == plain_name(second)  # only the latter needs torch
+    return folded(first) == folded(second) and plain_name(first) == plain_name(second)  # `plain_name` imports torch
 
 
 def validate(source: Source, model: type[S]) -> S:

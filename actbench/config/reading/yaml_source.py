@@ -54,7 +54,11 @@ _Loader.add_constructor("tag:yaml.org,2002:float", _number)
 
 @dataclass
 class Source:
-    """Parsed YAML: the data and, per dotted key, its location ("file:line") and a number's original spelling."""
+    """Parsed YAML, with the origin of each value.
+
+    places: maps each dotted key to its location, "file:line".
+    numbers: maps the dotted key of each number to its original spelling.
+    """
 
     data: dict[str, Any]
     places: dict[str, str] = field(default_factory=dict)
@@ -125,7 +129,7 @@ def read(path: Path) -> Source:
 
 
 def _other_files(path: Path) -> str:
-    """Returns a hint for a missing file: a similar name in its folder or among shipped files, or else a listing."""
+    """Returns a hint for a missing file: a similar local or shipped name, or else the YAML files in its folder."""
     beside = []
     if path.parent.is_dir():
         beside = [file.name for file in sorted(path.parent.glob("*.y*ml"))]
@@ -139,8 +143,8 @@ def _other_files(path: Path) -> str:
 def parse_value(text: str) -> Source:
     """Parses the value of a `--set key=value` into a Source with the single key `value`.
 
-    It is a YAML list, mapping, quoted string, number, boolean or null. Any other text is taken literally, even if it
-    would mean something else in a file: `my #1.json`, `a: b`, `[1]/a`.
+    A list, mapping, quoted string, number, boolean or null is parsed as YAML. Any other text is taken literally, even
+    if it would mean something else in a file: `my #1.json`, `a: b`, `[1]/a`.
     """
     text = text.strip()
     is_text = _Loader("").resolve(yaml.ScalarNode, text, (True, False)).endswith(":str")
@@ -152,7 +156,7 @@ def parse_value(text: str) -> Source:
 
 
 class _Reader:
-    """Turns composed nodes into data, noting each key's line. Problems are collected, not raised."""
+    """Turns pyyaml's node tree into data, noting each key's line. Problems are collected, not raised."""
 
     def __init__(self, loader: yaml.SafeLoader, name: str):
         self.loader = loader
@@ -203,7 +207,7 @@ class _Reader:
             self.numbers[path] = node.value
         try:
             return self.loader.construct_object(node)
-        except (yaml.YAMLError, ValueError, KeyError, AttributeError) as error:  # of a tag's constructor
+        except (yaml.YAMLError, ValueError, KeyError, AttributeError) as error:  # raised by a tag's constructor
             kind = node.tag.rpartition(":")[2]
             message = getattr(error, "problem", None) or f"'{node.value[:40]}' is not a valid {kind}"
             self.problems.append(Problem(message, where=where, key=path))

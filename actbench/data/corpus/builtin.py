@@ -39,7 +39,7 @@ _OPTIONAL_MODULES = frozenset({"distutils", "ensurepip", "idlelib", "lib2to3", "
 
 
 def frozen_text() -> cache.Entry:
-    """Returns the cache entry of the corpus. Its facts include the `versions` of the packages it was extracted from.
+    """Returns the cache entry of the corpus. Its metadata includes the `versions` of the source packages.
 
     Raises RunFailed if the cache cannot be written.
     """
@@ -104,7 +104,7 @@ def _preference(entry: cache.Entry) -> tuple[bool, float]:
 
 
 def versions() -> dict[str, str | None]:
-    """Returns the versions that the corpus depends on: of the prose filter, Python and each installed package."""
+    """Returns the version of everything that the corpus depends on: the prose filter, Python and each package."""
     numbers: dict[str, str | None] = {"filter": str(FILTER_VERSION), "python": platform.python_version()}
     for name in DISTRIBUTIONS:
         package = _distribution(name)

@@ -1,4 +1,7 @@
-"""Removes copies of held-out data from a corpus' training documents. The held-out documents are unchanged."""
+"""Removes copies of held-out data from a corpus' training documents. The held-out documents are unchanged.
+
+A corpus is given as a list of parts: one for each corpus of a mixture, and otherwise just one.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -12,7 +15,8 @@ from actbench.data.held_out import Documents, HeldOutText
 from actbench.errors import BadInput, Problem
 from actbench.messages import NOTICE, log
 
-MIN_KEPT_SHARE = 0.1  # of a part's training data. If less is left, the two splits are essentially the same
+# The fraction of a part's training data that must remain. If less is left, the two splits are essentially the same.
+MIN_KEPT_SHARE = 0.1
 
 
 def decontaminated(parts: list[ShardedCorpus]) -> list[ShardedCorpus] | None:
@@ -23,7 +27,7 @@ def decontaminated(parts: list[ShardedCorpus]) -> list[ShardedCorpus] | None:
     held_out = HeldOutText(_documents(parts, held_out=True))
     is_random_split = not any(part.source.held_out for part in parts)
     share = held_out.search(_documents(parts, held_out=False), ignore_boilerplate=is_random_split)
-    # Within one corpus, equal documents get the same split. Validation files and mixtures lack that guarantee.
+    # A random split of one corpus keeps identical documents together. Validation files and mixtures may separate them.
     has_copies = held_out.n_copied_documents > 0 and (len(parts) > 1 or not is_random_split)
     if share <= TOLERATED_SHARE and not has_copies:
         return None

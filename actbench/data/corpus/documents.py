@@ -1,4 +1,8 @@
-"""Opens a recipe's corpus as a `Source`, and reads the documents of text files."""
+"""Opens a recipe's corpus as a `Source`, and reads the documents of text files.
+
+A document is read as a sequence of strings ("blocks"), so that it need not fit in memory. `marks` are strings that end
+a document, such as <|endoftext|>.
+"""
 
 import io
 import re
@@ -95,7 +99,7 @@ def files_source(
 
 
 def _reject_ambiguous_lists(kinds: dict[Path, str], patterns: list[str]) -> None:
-    """Raises BadInput for a JSON list of strings found in a folder of other files, because it may be their index."""
+    """Raises BadInput if a folder has a JSON list of strings among other files: the list may just be an index."""
     lists = [path for path, kind in kinds.items() if kind.startswith(JSON) and begins_as_strings(path)]
     if len(lists) == len(kinds):
         return
@@ -107,9 +111,10 @@ def _reject_ambiguous_lists(kinds: dict[Path, str], patterns: list[str]) -> None
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0, marks: Sequence[str] = ()) -> Iterator[Iterable[str]]:
-    """Yields documents after the first `skipped`: one per plain text file, or one per row with text in other formats.
+    """Yields a file's documents, except the first `skipped`.
 
-    Rows that are consecutive lines of one text are joined into one document. Each of `marks` also ends a document.
+    A plain text file is one document. In other formats, each row that has text is a document, but rows that are
+    consecutive lines of one text are joined into one. Each of `marks` also ends a document.
     Raises BadInput with the file name and, if the format has lines, the line number.
     """
     kind = file_kind(path)

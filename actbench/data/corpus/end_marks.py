@@ -1,7 +1,8 @@
 """Splits text into documents at literal end-of-text tokens, such as those between the stories of TinyStories.
 
-The strings to split at ("marks") come from `tokenizer.end_marks`. White space around a mark is kept. The documents,
-each followed by the end-of-text token, then have the same tokens that `transformers` gives for the unsplit text.
+The strings to split at ("marks") come from `tokenizer.end_marks`. White space around a mark is kept, so that
+tokenising the documents, with an end-of-text token after each, gives the same tokens as `transformers` gives for the
+unsplit text.
 """
 
 import re

@@ -19,7 +19,9 @@ HASHED_BLOCK = 1 << 20  # characters
 
 # Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
 _DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
-FAR_LARGER = 10  # by this factor, files of unknown formats are the corpus, and the known ones only describe it
+# If a folder's files of unknown format are this many times larger than its recognised files, they are probably the real
+# corpus, and the recognised files only describe it.
+FAR_LARGER = 10
 _NO_TEXT = re.compile(r".*\.(png|jpe?g|gif|webp)|.*thumbs\.db|meta(data)?\.json", re.IGNORECASE)
 _TEXT_ENDINGS = tuple(extension + suffix for extension, suffix in product(EXTENSIONS, ("", *COMPRESSED)))
 
@@ -85,7 +87,7 @@ def _matches(path: Path) -> list[Path]:
 
 
 def _check_no_folder_is_left_out(skipped: Iterable[Path], files: Iterable[Path]) -> None:
-    """Raises BadInput for a skipped folder that is not empty, and from which no pattern has taken a file."""
+    """Raises BadInput if a skipped folder is not empty and none of `files` lies inside it."""
     unread = set(skipped)
     for folder in {file.parent for file in files}:
         unread -= {folder, *folder.parents}
@@ -99,8 +101,8 @@ def _check_no_folder_is_left_out(skipped: Iterable[Path], files: Iterable[Path])
 def _files_in(folder: Path) -> list[Path]:
     """Lists the corpus files in a folder, recursively.
 
-    These are the files with known text extensions. If there are none, they are the token files, or else all files
-    except images and metadata.
+    Files with known text extensions are preferred. If there are none, it returns the token files, and failing that, all
+    files except images and metadata.
     """
     files = list(_walk(folder, (folder.resolve(),)))
     if any(path.name == "dataset_info.json" for path in files):
@@ -156,7 +158,7 @@ def _no_match(path: Path, pattern: str, *, suggest: bool) -> Problem:
 
 
 def without_copies(paths: list[Path]) -> list[Path]:
-    """Skips compressed copies next to their originals."""
+    """Returns the paths without any file that is a compressed copy of another file in the same folder."""
     by_name: dict[Path, list[Path]] = {}
     kept = []
     for path in paths:
