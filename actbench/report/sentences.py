@@ -1,4 +1,7 @@
-"""Renders a finding as a sentence, as a table cell and as JSON keys."""
+"""Renders a finding as a sentence, as a table cell and as JSON keys.
+
+A finding is the outcome of one comparison: the difference, its confidence interval and the verdict.
+"""
 
 import math
 from typing import TypedDict
@@ -56,7 +59,7 @@ def _amount(finding: Finding) -> str:
 
 
 def _largest_gain(finding: Finding) -> str:
-    """Returns the upper bound on the perplexity gain that a non-significant loss difference still gives."""
+    """Returns a sentence on the largest perplexity gain that the loss difference's confidence interval allows."""
     if finding.metric.unit != "nats" or finding.difference.interval is None:
         return ""
     low, _ = finding.difference.interval

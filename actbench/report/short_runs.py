@@ -69,10 +69,11 @@ def model_notes(cohorts: Iterable[Cohort]) -> list[str]:
 
 
 def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) -> list[str]:
-    """Returns a note on the training steps behind the differences, then a `retention_note` for each that has one.
+    """Returns a note that says after how many training steps the differences were measured.
 
-    With `with_limit`, the first note ends with LIMIT, unless every difference was measured at two training lengths. The
-    list is empty if no model was pre-trained here.
+    A `retention_note` follows for each comparison that was made at two training lengths. With `with_limit`, the first
+    note ends with the warning LIMIT, unless every comparison was made at two lengths. The list is empty if no model was
+    pre-trained here.
     """
     steps: dict[str, list[int]] = {}  # by model
     retention_notes = []

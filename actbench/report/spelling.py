@@ -6,7 +6,7 @@ from pathlib import Path
 
 from actbench.store import identity_hash
 
-# `make docs` copies each built-in class's `spelling` here. Reading the classes would import torch for figures.
+# `make docs` copies each built-in activation's `spelling` to this file, so that drawing a figure need not import torch.
 SPELLINGS_FILE = Path(__file__).with_name("spellings.json")
 SPELLINGS: dict[str, str] = json.loads(SPELLINGS_FILE.read_text(encoding="utf-8"))
 TASK_SPELLINGS = {

@@ -54,7 +54,7 @@ class Imported(TypedDict):
     """What an import did."""
 
     imported: list[str]  # the new runs
-    already_here: dict[str, list[str]]  # the runs that existed, each with the archive's files that it lacks
+    already_here: dict[str, list[str]]  # for each run that already existed, the archive's files that it lacks
     left_out: dict[str, list[str]]  # for each new run, the files in its manifest that the archive omits
     with_code: list[str]  # new runs with Python code, which is not executed until the user allows it
     studies: dict[str, bool]  # whether each study was imported; a different study of the same name is not replaced
@@ -72,10 +72,13 @@ def export(
 ) -> Exported:
     """Writes finished runs to one archive atomically, after verifying every file against its manifest.
 
-    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Unless
-    `keep_paths` is set, the user's folders are removed from all paths, which become relative to `here` or the working
-    directory, and predicted answers are omitted. If `studies` has files, failed runs are exported too, because a failed
-    run can rule out a verdict.
+    With `weights=False`, the archive omits the weights and records the omission; their hashes stay in the manifests.
+
+    Unless `keep_paths` is set, predicted answers are omitted and the user's folders are removed from all paths. Paths
+    then become relative to `here`, which defaults to the working directory.
+
+    `studies` maps names in the archive to the files of studies. If it is not empty, failed runs are exported too,
+    because a failed run can rule out a verdict.
 
     Raises BadInput for an unfinished run, and RunFailed for a run whose files do not match its manifest.
     """
@@ -227,9 +230,9 @@ def _may_replace(existing: Path, unpacked: Path, archive: Path) -> bool:
 
 
 def _unpack(archive: Path, folder: Path) -> dict[str, str]:
-    """Writes the archive's files into `folder` and returns their hashes by name, each verified.
+    """Writes the archive's files into `folder`, verifies each, and returns their hashes by name.
 
-    It does not use tarfile's data filter, which Python 3.11.2, as in Debian 12, lacks.
+    It does not use tarfile's data filter, because Debian 12's Python 3.11.2 lacks it.
     """
     sums: dict[str, str] = {}
     seen: set[str] = set()
@@ -283,7 +286,7 @@ def _read_sums(tar: tarfile.TarFile, member: tarfile.TarInfo, archive: Path) -> 
 
 
 def _check_run(run: Run, sums: dict[str, str], archive: Path, *, may_have_failed: bool) -> None:
-    """Raises BadInput unless the folder is a finished run whose files are those its manifest records."""
+    """Raises BadInput unless the folder is a finished run whose files match its manifest."""
     try:
         read_row(run)
         if may_have_failed and run.status == "failed" and run.failure:

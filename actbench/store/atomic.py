@@ -60,8 +60,8 @@ def new_folder(folder: Path) -> Iterator[Path]:
 def naming(path: Path) -> Iterator[None]:
     """Re-raises a failed write as an OSError that names `path`. The error from a full disk has no file name.
 
-    torch chains the OSError as the context of a RuntimeError. safetensors and tokenizers put the errno in their
-    message.
+    Some libraries wrap the OSError: torch raises a RuntimeError with the OSError as its `__context__`, and safetensors
+    and tokenizers give only the errno, in the error message.
     """
     try:
         yield

@@ -1,6 +1,7 @@
 """The types of analysis.json, which holds the results of an `actbench analyze` run.
 
-An analysis that reads a corpus also has the keys `text`, `sequences` and `tokens`.
+An analysis that reads a corpus also has the keys `text`, `sequences` and `tokens`. A slot is an activation site, such
+as a layer's feed-forward block.
 """
 
 from typing_extensions import TypedDict

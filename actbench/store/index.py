@@ -1,4 +1,4 @@
-"""The table of runs: one row per run, with the listed columns and every key of its recipe and its results.
+"""The table of runs: one row per run, with the COLUMNS and every key of the run's recipe and results.
 
 `.index` in the runs folder caches the rows, so that thousands are listed quickly. Every run's file times and sizes are
 checked on each read, and an index that is missing, damaged or from another version is rebuilt.
@@ -31,7 +31,7 @@ NO_MANIFEST = "-"  # ends the stamp of an unfinished run
 READ_ERRORS = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # raised by reading a damaged record
 
 
-Values = dict[str, object]  # by the keys that a user may type
+Values = dict[str, object]  # keyed by the names that a user may type, as in --where
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class IndexRow:
         return Run(self.folder).status if self.stamp.endswith(NO_MANIFEST) else "finished"
 
     def value(self, key: str, default: Any = None) -> Any:
-        """A column, or a dotted key of the recipe or the results; `default` where the run does not mention it."""
+        """Returns the value of a column, or of a dotted key in the recipe or results; `default` if the run lacks it."""
         key = ALIASES.get(key, key)
         if key in self.columns:
             return self.columns[key]

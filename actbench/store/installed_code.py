@@ -1,4 +1,8 @@
-"""Checks that the installed code behind an activation has not changed since training. Runs keep no copy of packages."""
+"""Checks that the installed code behind an activation has not changed since training. Runs keep no copy of packages.
+
+A fingerprint is a few numbers that summarise what an activation computes. It reveals a change in a package that the
+activation calls.
+"""
 
 import json
 

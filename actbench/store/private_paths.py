@@ -45,7 +45,10 @@ class PublicRun(Run):
 
 
 def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
-    """Returns the new contents of the files that an export rewrites: the run's records, and its manifest's hashes."""
+    """Returns the new contents of the files that an export rewrites, by file name.
+
+    These are the files that record paths, and the manifest, which holds their hashes.
+    """
     changed = {}
     for name in RECORDS:
         if name not in run.file_hashes and (run.manifest or not (run.folder / name).is_file()):

@@ -1,7 +1,7 @@
 """Filters runs with `--where 'activation=raf and (val_loss<4 or not model.n_layers>=12)'`, and sorts them.
 
-Python's parser reads how `and`, `or`, `not` and parentheses join the conditions; nothing is evaluated as Python. A
-value is a number, a word or text in quotes; a run without the key has `null`.
+Python's parser is used only for the `and`, `or`, `not` and parentheses that join the conditions; nothing is evaluated
+as Python. A value is a number, a bare word or quoted text. If a run lacks a key, its value is `null`.
 """
 
 import ast
@@ -109,7 +109,7 @@ class Condition:
         if self.sign != "!=":
             return
         never = f"'{key}' is never '{text}'"
-        names_users_file = in_file(text) != text and not text.startswith("activation-")  # and not a run's copy
+        names_users_file = in_file(text) != text and not text.startswith("activation-")  # a run's copy has this prefix
         if names_users_file and text not in values:
             raise BadInput(Problem(never, "--where", hint=f"the name alone: {in_file(text)}"))
         if types == {bool}:
@@ -188,9 +188,9 @@ def ordered(table: Sequence[IndexRow], key: str, *, descending: bool = False) ->
 
 
 def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[IndexRow]) -> None:
-    """Raises BadInput, with a suggestion, for each (key, option) whose key is neither a column nor in any run.
+    """Raises BadInput, with a suggestion, for each key that is neither a column nor in any run.
 
-    If there are no runs, every key is accepted.
+    `keys` pairs each key with the command-line option that it came from. If there are no runs, every key is accepted.
     """
     problems = []
     for key, option in keys:

@@ -44,7 +44,7 @@ def with_children(runs: Iterable[Run], root: Path) -> list[Run]:
 
 
 def check_removable(runs: Sequence[Run], root: Path) -> None:
-    """Raises BadInput for every run that is not in `root`, is being trained, or is the parent of one that stays."""
+    """Raises BadInput for every run that is not in `root`, is being trained, or has a child that would remain."""
     problems = []
     for run in runs:
         if run.folder.parent.resolve() != root.resolve():
@@ -68,7 +68,7 @@ def remove(run: Run) -> None:
         return
     hidden = run.folder.with_name(f"{REMOVED}{run.id}-{secrets.token_hex(4)}")
     lock = lock_of(run.folder)
-    # otherwise no process can hold it
+    # If a symlink or a folder has taken the lock file's place, no process can hold the lock.
     is_usable = not Path(lock.lock_file).is_symlink() and not Path(lock.lock_file).is_dir()
     try:
         with lock.acquire(timeout=0) if is_usable else contextlib.nullcontext():  # blocks any new training

@@ -3,7 +3,7 @@
 run.json         what the run is: kind, recipe, data, model size, hardware, environment
 metrics.jsonl    one row per event, appended
 checkpoints/     last.ckpt, the training state to resume from
-manifest.json    the commit marker, written last: the summary, and the sha256 of every other file and of its own data
+manifest.json    written last, to mark the run as finished: the summary, the other files' sha256, and a checksum
 """
 
 from __future__ import annotations
@@ -240,7 +240,7 @@ class Run:
 
     @property
     def diverged(self) -> bool:
-        """Whether the run failed on non-finite values, which a retry would repeat, rather than on a machine fault."""
+        """Whether the run failed on non-finite values. Unlike a machine fault, that would happen again on a retry."""
         if not (self.folder / "failure.json").exists():
             return False
         failure = self.read("failure.json", schema.Failure)
@@ -304,11 +304,11 @@ def list_runs(root: Path) -> list[Run]:
 def find_run(reference: str, root: Path) -> Run:
     """Finds a run by its folder, its name, or a unique prefix of its name.
 
-    Runs fine-tuned from a run share its name as a prefix but do not make it ambiguous. Raises BadInput, with
-    suggestions, if no run or more than one matches.
+    A fine-tuned run's name begins with its parent's, so a prefix that matches a run and its descendants selects that
+    run. Raises BadInput, with suggestions, if no run matches or the prefix is ambiguous.
     """
     folder = user_path(reference)
-    if reference and (folder / "run.json").is_file():  # an unset shell variable names no run
+    if reference and (folder / "run.json").is_file():  # "", as from an unset shell variable, must not mean "."
         return Run(folder if folder.name not in ("", "..") else folder.resolve())  # the folder's name is the run's ID
     if folder.name == reference and (root / reference / "run.json").is_file():
         return Run(root / reference)
@@ -344,7 +344,7 @@ def lock_of(folder: Path) -> FileLock:
 def is_locked(folder: Path) -> bool:
     """Whether a process is training into `folder`. Also works on a read-only disk and for another user's run.
 
-    A lock file that cannot be opened counts as held. Anything else in its place, such as a folder, is no lock.
+    A lock file that cannot be opened counts as held. If the path is not a file at all, the run is not locked.
     """
     try:
         if not (folder / ".lock").is_file():

@@ -23,7 +23,7 @@ Integer = Annotated[int, Field(ge=-(2**63), lt=2**63)]
 Number = Annotated[float, Field(allow_inf_nan=False)]
 Scores = dict[str, Number]  # by metric
 Settings = dict[str, bool | int | Number | str | None]  # a dump of config.FinetuneSettings
-Coefficients = dict[str, Any]  # by the name of an activation's parameter: nested lists, or statistics of many numbers
+Coefficients = dict[str, Any]  # by parameter name: its values as nested lists or, if there are many, their statistics
 Ranks = dict[str, dict[str, Scores]]  # by activation site, weight matrix and measure of rank
 
 
@@ -60,7 +60,7 @@ class StartRecord(TypedDict):
 
 
 class RecipeRecord(TypedDict):
-    """The recipe keys that can be read from a run of any version. `Run.recipe` has all keys, but is slow to import."""
+    """The recipe keys that can be read from a run of any version. `Run.recipe` has all keys, but needs slow imports."""
 
     name: str
     seed: Integer
@@ -86,7 +86,8 @@ class DataRecord(Hashed, total=False):
     vocabulary_size: int
     parts: list[MixturePart]
     validation_sets: Mapping[str, Hashed]
-    # An imported Lightning checkpoint that deviates from its recipe: the deviations. `hash` then covers both keys.
+    # Only for an imported Lightning checkpoint that deviates from its recipe: the deviations, and the hash of its
+    # tokens. `hash` is then computed from these two keys.
     departures: list[str]
     tokens_hash: str
     # An evaluation or analysis on a corpus: the name of the corpus.

@@ -20,8 +20,8 @@ from actbench.store.rows import Row, read_rows
 from actbench.store.run import FINDINGS, FORMAT, LEFT_OUT, Run, data_sha256, lock_of
 from actbench.store.schema import Description, Environment, Failure, Manifest, RunInfo, Summary
 
-JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders, which they may change later
-LOCK_TIMEOUT_S = 1.0  # a status check holds the run's lock briefly
+JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # loggers' folders, which may change after a run has ended
+LOCK_TIMEOUT_S = 1.0  # how long to wait for a run's lock, which a status check may hold briefly
 UNRECORDED = ("checkpoints", *JOURNALS, "manifest.json", "failure.json", LEFT_OUT)
 SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py", "activation-*/**/*")
 RECORDS = ("run.json", "recipe.yaml", FINDINGS)  # the files in which a run records paths
@@ -86,7 +86,7 @@ class RunWriter:
         problems = []
         in_manifest = Run(self.folder).file_hashes
         for name, (size, digest) in hashes.items():
-            if name in RECORDS and name in in_manifest:  # an export rewrites their paths, and the manifest with them
+            if name in RECORDS and name in in_manifest:  # an export may have rewritten these files and the manifest
                 continue
             path = self.folder / name
             data = path.read_bytes() if path.is_file() else b""
@@ -153,9 +153,9 @@ class PlannedRun(ABC):
         return Run(self.folder)
 
     def write_once(self, write: Callable[[RunWriter], object]) -> Run:
-        """Locks the folder and calls `write`, which describes and commits the run, unless the run is finished.
+        """Locks the folder and calls `write`, unless the run is already finished.
 
-        Raises BadInput if another process holds the lock.
+        `write` must describe and commit the run. Raises BadInput if another process holds the lock.
         """
         if self.run.manifest is None:
             with claim(self.folder) as writer:
@@ -165,7 +165,7 @@ class PlannedRun(ABC):
 
 
 def files_in(folder: Path, without: Collection[str]) -> list[str]:
-    """The names of a run's files, except the files and folders in `without` and hidden ones, such as .DS_Store."""
+    """The names of a run's files. Skips hidden files, such as .DS_Store, and the files and folders in `without`."""
     names = []
     for path in sorted(folder.rglob("*")):
         parts = path.relative_to(folder).parts

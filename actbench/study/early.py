@@ -1,4 +1,7 @@
-"""Computes the verdicts that can be shown while a study is still running."""
+"""Computes the verdicts that can be shown while a study is still running.
+
+A node is one pre-training run with its downstream jobs (`follow_ups`), such as fine-tuning or evaluation.
+"""
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
@@ -31,7 +34,7 @@ def verdicts_of_model(graph: Graph, model: str, statements: Sequence[Statement])
 
 
 def verdicts_decided_by(task: Task, graph: Graph, under_way: Collection[str], statements: Sequence[Statement]) -> Table:
-    """Returns the verdicts on the claims whose last run `task` has just finished.
+    """Returns the verdicts on the claims for which `task` has just finished the last missing run.
 
     Other runs of the model may still be training. `under_way` holds the ids of the runs that have not ended.
     """
@@ -45,7 +48,7 @@ def verdicts_decided_by(task: Task, graph: Graph, under_way: Collection[str], st
 
     decided = []
     for claim in _claims_on(graph, model):
-        if preregistered_at(claim, statements) is None:  # its correction depends on tests that are still to come
+        if preregistered_at(claim, statements) is None:  # Holm's correction depends on tests still to come
             continue
         activations = _compared_activations(claim, graph.study.baseline_of(model))
         needed = [node for node in model_nodes if node.activation in activations]

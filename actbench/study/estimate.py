@@ -1,4 +1,7 @@
-"""Estimates the tokens, hours and disk space that a study still needs, from the timings of finished runs."""
+"""Estimates the tokens, hours and disk space that a study still needs, from the timings of finished runs.
+
+A node is one pre-training run with its downstream jobs (`follow_ups`), such as fine-tuning or evaluation.
+"""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -52,7 +55,10 @@ class Work(NamedTuple):
 
 
 class Timing(NamedTuple):
-    """A finished run's time on this machine. It is per token for pre-training, and multiplied by threads on a CPU."""
+    """A finished run's time on this machine.
+
+    For pre-training, `seconds` is per token. On a CPU, it is multiplied by the number of threads.
+    """
 
     work: Work
     flops_per_token: float
@@ -139,7 +145,8 @@ def needs_hub(recipe: Recipe) -> bool:
 def _without_corpus(jobs: Sequence[Job]) -> Iterator[Part]:
     """Yields estimates from the recipes alone, for runs whose corpus has not been downloaded.
 
-    A run's name depends on its tokens, so no finished run can be recognised and all count as still to do.
+    A run's name depends on the hash of its tokens. Without the corpus, finished runs therefore cannot be recognised,
+    and every run counts as still to do.
     """
     titles = follow_up_titles(follow_up for job in jobs for follow_up in job.follow_ups)
     tuning = {}
@@ -274,7 +281,7 @@ def _timing(run: Run) -> Timing:
 
 
 def _seconds(node: Node, timings: Sequence[Timing], run: ExpectedRun) -> tuple[float | None, str]:
-    """Estimates a run's time as the median over finished runs with the same work and the node's model size.
+    """Estimates a run's time as the median over finished runs with the same `Work` and the same model size.
 
     Returns the time, which is per token for pre-training, and the key in `BASES` that says how it was estimated.
     """

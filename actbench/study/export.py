@@ -83,7 +83,10 @@ def _files(record: StudyRecord, folder: Path, runs: Collection[Run]) -> dict[str
 
 
 def _public_snapshot(record: StudyRecord, here: Path | None) -> Snapshot:
-    """Returns the snapshot without the user's folders, and with each activation named after the runs' copy of it."""
+    """Returns the study's snapshot (its resolved YAML data) with the user's folders removed from all paths.
+
+    Each of the user's activations is renamed to refer to the copy of its source file that the runs store.
+    """
     assert record.snapshot is not None
     code = record.snapshot.code
     study, recipes, added = with_code_renamed(

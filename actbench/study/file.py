@@ -1,4 +1,8 @@
-"""Reads a study file, applies the command line's changes, and resolves the recipe of every run."""
+"""Reads a study file, applies the command line's changes, and resolves the recipe of every run.
+
+A study is a list of experiments. Each has a base recipe and `axes`: recipe keys with lists of values, of which every
+combination is a run. It may also have a `grid`: recipe keys whose values are tuned rather than compared.
+"""
 
 import itertools
 import math
@@ -129,7 +133,7 @@ def _read_study(path: Path) -> Source:
 
 
 def _dropped_experiments(path: Path) -> Iterator[str]:
-    """Yields a warning for each of the user's files whose experiments replace those of a file that it extends."""
+    """Yields a warning wherever a user's study file extends another file and replaces that file's experiments."""
     source = yaml_source.read(path)
     parent = source.data.get("extends")
     if parent is None or is_shipped(path):
@@ -242,7 +246,8 @@ def _change(keys: list[str], entry: Any, place: str) -> Source:
 def _pooling_problems(study: Study, jobs: list[list[Job]]) -> Problems:
     """Finds experiments whose runs the report would wrongly pool with other runs.
 
-    The report ignores every key that any grid tunes, so runs that differ only in such a key must have the same grid.
+    When it groups runs, the report ignores every key that any of the study's grids tunes. Runs that differ only in such
+    a key must therefore have the same grid.
     """
     keys = sorted({key for experiment in study.experiments for key in experiment.grid})
     prefixes = tuple(f"{key}." for key in keys if ".activation" not in key)  # activation keys appear in labels

@@ -1,6 +1,7 @@
 """A study's downstream jobs for each pre-trained model: fine-tuning, perplexity, zero-shot evaluation and analysis.
 
-A study file lists them under `follow_ups`, and the classes here are named after that key.
+A study file lists them under `follow_ups`, and the classes here are named after that key. A pair is the runs of two
+activations that share a pre-training seed.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ from actbench.training.finetuning.plan import (
 
 KNOWN_TASKS = {"probes": list(probes.TASKS), "glue": list(glue.TASKS)} | {name: [name] for name in squad.TASKS}
 HUB = "hub"
-SEEDS_PER_PAIR = 1000  # under `draws: per_pair`, each pre-training seed has this many fine-tuning seeds to itself
+SEEDS_PER_PAIR = 1000  # with `draws: per_pair`, this many fine-tuning seeds are reserved per pre-training seed
 
 
 class TransferTest(Section):
@@ -398,7 +399,10 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
 
 
 def announce(follow_up: FollowUp, runs: Path, recipes: Sequence[Recipe]) -> None:
-    """Logs the choices made for the user: how a table was parsed, and whether stored runs turn clipping off."""
+    """Logs the choices made for the user: how a table was parsed, and whether gradient clipping is off.
+
+    Clipping is turned off where that is needed to match stored runs.
+    """
     if isinstance(follow_up, TableFollowUp):
         describe_table(_table(follow_up))
     if not isinstance(follow_up, FinetuneFollowUp) or "clip_norm" in follow_up.grid.axes:

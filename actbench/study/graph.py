@@ -1,7 +1,10 @@
 """Plans a study: its pre-training runs, their downstream jobs, and what is left to do according to the runs on disk.
 
-If an experiment has a grid, its tuning runs come first. The other runs wait, because their recipes depend on the
-result.
+A node of the graph is one pre-training run with its downstream jobs (`follow_ups`), and a plan is a run's resolved
+configuration with its folder.
+
+If an experiment has a grid search, its tuning runs come first. The other runs wait, because their recipes depend on
+the result.
 """
 
 import os
@@ -69,7 +72,7 @@ class Graph:
     runs: Path
     required_texts: frozenset[str] = frozenset()
     shared_code: frozenset[str] = frozenset()
-    added: Mapping[str, str] = field(default_factory=dict)  # these three as in LoadedStudy
+    added: Mapping[str, str] = field(default_factory=dict)  # for `added`, `file` and `snapshot`, see LoadedStudy
     file: Path | None = None
     snapshot: Snapshot | None = None
 
@@ -121,20 +124,21 @@ class Graph:
 
     @property
     def files(self) -> dict[str, str]:
-        """Maps the name under which runs record a user's activation to the name as typed, such as "mine.py:act"."""
+        """Maps each user activation's name in the runs' records to the name as typed, such as "mine.py:act"."""
         code = self.snapshot.code if self.snapshot else {}
         return {kept: os.path.relpath(typed) for typed, kept in code.items()}
 
     def shares_code(self, recipe: Recipe) -> bool:
-        """Whether a local launcher compiles this recipe's model once for several runs, given a compiler."""
+        """Whether a local launcher compiles this recipe's model once for several runs, if a compiler is installed."""
         return bool(self.shared_code) and code_key(recipe) in self.shared_code
 
     @listing_once()
     def extended(self) -> "Graph":
-        """Returns the study updated from its finished tuning runs, with any added learning rates and their tuning runs.
+        """Returns the graph updated with the results of its finished tuning runs.
 
-        The runs at interpolated or extrapolated learning rates and the baseline's shorter runs are derived here too,
-        because they depend on a grid's result.
+        A grid that is extended gets new learning rates, each with a tuning run. Two more kinds of run are planned here,
+        because they depend on a grid's result: runs at an interpolated or extrapolated learning rate, and the
+        baseline's shorter runs.
         """
         nodes: list[Node] = []
         tuning_nodes: dict[Path, Node] = {}
@@ -206,7 +210,7 @@ class Graph:
 
     def known(self) -> list[Run]:
         """All runs whose names are known. A downstream job's runs are known only once their parent is finished."""
-        runs: dict[str, Run] = {}  # downstream jobs may share runs, and so may nodes after tuning
+        runs: dict[str, Run] = {}  # two downstream jobs may share a run, and two tuned nodes may choose the same run
         for node in self.nodes:
             if node.best is None:
                 continue
@@ -242,7 +246,7 @@ class Graph:
             verb = "import" if isinstance(node.plan, ImportPlan) else "pretrain"
             return [Task(f"{verb} {run.id}", (run.id,), recipe=node.plan.recipe)] if is_pending(run) else []
         tasks = []
-        # If jobs share a run, the first job's task trains it. So jobs that need the weights saved must come first.
+        # If jobs share a run, the first job's task trains it. So jobs that must save the run's weights come first.
         for follow_up in sorted(node.follow_ups, key=lambda follow_up: not follow_up.keeps_weights):
             run_ids = tuple(child.id for child in self.follow_up_runs(node, follow_up) if is_pending(child))
             if run_ids:
@@ -362,7 +366,7 @@ def _for_tuning(recipe: Recipe) -> Recipe:
 
 
 def _preparation_key(recipe: Recipe) -> str:
-    """Returns a key of everything that determines a run's data and model size. Equal keys are prepared only once.
+    """Returns a key that is equal for recipes with the same data and model size, so that they are prepared only once.
 
     For an imported checkpoint the key is the whole recipe, because its plan cannot be adapted to another recipe.
     """

@@ -31,8 +31,8 @@ class Grid:
     def next_rate(self) -> float | None:
         """Returns the next learning rate to add, one step beyond the best, if the best is at an end of the grid.
 
-        Returns None if the grid needs no extension, or has none left. If every tuning run has diverged, the lowest
-        learning rate counts as the best.
+        Returns None if the grid needs no extension, or if `extensions` is used up. If every tuning run has diverged,
+        the lowest learning rate counts as the best.
         """
         if not self.extensions:
             return None

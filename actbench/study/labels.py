@@ -29,9 +29,10 @@ MAX_CHARACTERS = 24  # longer values are not used in labels
 
 
 def distinguish(settings: Sequence[Mapping[str, str]]) -> list[str]:
-    """Returns a label for each mapping of keys to words, using the fewest keys that give the most distinct labels.
+    """Returns a short label for each item of `settings`, so that as many labels as possible are distinct.
 
-    Earlier keys are preferred. If a mapping lacks a chosen key, its label omits that word.
+    An item maps each of its keys to a word, such as "lr=0.002". The labels join the words of as few keys as possible,
+    and earlier keys are preferred. If an item lacks a chosen key, its label omits that word.
     """
     keys = dict.fromkeys(key for words in settings for key in words)
     differing = [key for key in keys if len({words.get(key) for words in settings}) > 1]

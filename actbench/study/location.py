@@ -48,7 +48,7 @@ def locate(study: Path, runs: Path) -> Location:
 
 
 def check_name_is_free(file: Path | None, folder: Path, stated: str) -> None:
-    """Raises BadInput if this study would overwrite the report that another study file has in `folder`.
+    """Raises BadInput if this study would overwrite another study file's report in `folder`.
 
     Studies may share a folder on purpose, if each records its claims in a different file. `stated` is the name of that
     file for this study.

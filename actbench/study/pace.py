@@ -19,7 +19,8 @@ class Pace:
     def seconds_for(self, sizes: Sequence[int]) -> float | None:
         """Estimates the seconds that tasks of these sizes will take.
 
-        Returns None until the ended tasks add up to the largest of them, because a tiny task's time is mostly start-up.
+        Returns None until the total size of the ended tasks reaches `max(sizes)`, because a tiny task's time is mostly
+        start-up.
         """
         if not sizes or sum(self.sizes) < max(sizes):
             return None

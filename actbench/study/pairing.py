@@ -34,7 +34,8 @@ def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
     """Returns the study replanned so that all runs use the same version of the built-in corpus.
 
     Finished runs on another version are trained again if they would be compared with runs on this machine's version.
-    They are kept if the part that `only` selects has no other runs, so a finished study is recognised on any machine.
+    If all the runs that `only` selects are finished on the same other version, they are kept, so that a finished study
+    is recognised on any machine.
     """
     plans = [plan for plan in _plans(select(graph, only)) if plan.recipe.corpus.source == "builtin"]
     required = set()
@@ -135,7 +136,7 @@ class PrecisionReferences:
 
 
 def _precision_key(node: Node) -> str:
-    """Returns a key of the model's name and of the recipe settings that determine its precision on a given machine."""
+    """Returns the model's name, joined with the recipe settings that determine its precision on a given machine."""
     recipe = node.plan.recipe
     return f"{recipe.name} {recipe.model.d_model} {recipe.budget} {recipe.hardware}"
 

@@ -70,7 +70,7 @@ class _PlannedRuns:
         for variant in (name, _variant_of(activation)):
             if variant in by_variant:
                 return by_variant[variant]
-        # No run has this activation with softmax. Its bare name is still unambiguous if it has only one attention.
+        # No run has this activation with softmax. Its name is still unambiguous if all its runs share one attention.
         variants = [variant for variant in by_variant if activation_in_label(variant) == name]
         return by_variant[variants[0]] if len(variants) == 1 else set()
 
@@ -91,7 +91,7 @@ def _variant_of(label: str) -> str:
 
 
 def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]], *, is_complete: bool) -> Problems:
-    """Yields all problems except errors within the recipes. `recipes` holds the valid ones of each experiment."""
+    """Yields all problems except errors within the recipes. `recipes` holds each experiment's valid recipes."""
     all_recipes = list(itertools.chain(*recipes))
     runs = _PlannedRuns(all_recipes)
 
@@ -154,7 +154,10 @@ def _shorter_problems(heading: str, noun: str, pairs: dict[str, str], study: Stu
 
 
 def _first_looks_problems(study: Study, recipes: Sequence[Recipe]) -> Problems:
-    """Finds short runs that differ from their long runs in more than length, and claims that would cover them too."""
+    """Finds short runs that differ from their long runs in more than length.
+
+    Also finds claims that name no model, because those would apply to the short runs too.
+    """
     for model, short_model in study.first_looks.items():
         baseline = study.baseline_of(model)
         if study.baseline_of(short_model) != baseline:
@@ -191,7 +194,7 @@ def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns
 
 
 def _keys_set_twice(experiment: Experiment, key: str) -> Problems:
-    """Finds recipe keys that are listed twice among the axes and the grid, or lie within a section that is listed."""
+    """Finds recipe keys that the axes and the grid set twice, either by name or as part of a whole section."""
     listed = [(name, f"{key}.axes.{axis}") for axis in experiment.axes for name in keys_of(axis)]
     listed += [(name, f"{key}.grid.{name}") for name in experiment.grid]
     for i, (name, where) in enumerate(listed):
@@ -212,7 +215,7 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
         elif "." not in name or "," in name:
             yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
 
-    rates = set(map(str, experiment.grid.get(RATE, ())))  # as text: a faulty value may be a list, which no set holds
+    rates = set(map(str, experiment.grid.get(RATE, ())))  # as text: an invalid value may be an unhashable list
     hint = f"as in grid: {{{RATE}: [2e-3, 4e-3, 8e-3]}}"
     if experiment.interpolate_grid and (len(experiment.grid) > 1 or len(rates) < 3):
         yield f"{key}.interpolate_grid", f"needs a grid with three values of {RATE} or more, and no other key", hint
@@ -317,7 +320,7 @@ def _claims_by_key(study: Study) -> Iterator[tuple[str, Claim]]:
 
 
 def _conflicting_claims(study: Study) -> Problems:
-    """Finds the use of both `claim` and `claims`, and two claims on one comparison, which would be tested twice."""
+    """Finds a study that sets both `claim` and `claims`, and claims that would test the same comparison twice."""
     if study.claim is not None and study.claims:
         yield "claims", "the study has both 'claim' and 'claims'", "list them all under 'claims', with 'claim: null'"
     for (i, first), (j, second) in itertools.combinations(enumerate(study.claims), 2):

@@ -6,7 +6,8 @@
 
 The tasks that are averaged together form a *suite*, such as GLUE with 100 examples (analysis/suites.py). `task_table`
 lays out given numbers, and `suite_tables` builds the tables from runs. Each function `_on_...` writes one of the notes
-beneath a table.
+beneath a table. A *control* is the same model with less pre-training, which shows whether the tasks can detect a worse
+model.
 """
 
 from collections import Counter
@@ -77,7 +78,7 @@ def task_table(
 
 
 def suite_tables(comparison_set: ComparisonSet) -> list[Table]:
-    """Returns a table for each model, quantity and suite of tasks. A model's controls are rows of its table."""
+    """Returns a table for each model, measured quantity and suite. Controls are rows of their model's table."""
     tables = []
     for suite, controls in with_controls(comparison_set.suites, comparison_set.baseline).items():
         first = next(iter(suite.parts.values()))
@@ -203,7 +204,7 @@ def _on_constant_answers(suite: Suite, controls: Sequence[Suite]) -> list[str]:
 
 
 def _on_truncated_items(suite: Suite) -> Iterator[str]:
-    """Counts the truncated items in each task's first run. All runs of a model share tokenizer and context length."""
+    """Counts each task's truncated items. One run is enough, as a model's runs share tokenizer and context length."""
     counts = []
     for task, cohort in suite.parts.items():
         summary = cohort.runs[0].summary
@@ -241,8 +242,8 @@ def _pair(comparison: Comparison) -> str:
 def _on_missing_runs(rows: Sequence[TaskRow]) -> Iterator[str]:
     """Says how many runs or pairs Δ excludes.
 
-    If a run is missing, Δ also excludes its paired run. If the missing run was its pre-training seed's only run of that
-    task, Δ excludes the whole pair.
+    If a run is missing, Δ also excludes its paired run. If that leaves a pre-training seed with no paired runs on the
+    task, Δ excludes the whole seed, and so has one pair fewer.
     """
     by_label = {row.label: row for row in rows}
     sentences = []

@@ -93,7 +93,7 @@ def speedups_of_report(models: Sequence[Cohort], baseline: Baseline) -> Table:
     for cohort in models:
         try:
             speedups += cohort_speedups(cohort, baseline_in(cohort, baseline))
-        except BadInput as error:  # a damaged run removes only its model's rows
+        except BadInput as error:  # if a run is damaged, only its model is left out
             unread.append(f"Left out: {cohort.name}: {error}.")
     table = speedup_table(speedups, with_intervals=False)  # the report has corrected intervals elsewhere
     return replace(table, notes=(*table.notes, *unread), detail=True)
@@ -102,7 +102,10 @@ def speedups_of_report(models: Sequence[Cohort], baseline: Baseline) -> Table:
 def speedup_table(
     speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = (), with_intervals: bool = True
 ) -> Table:
-    """Returns a row for each variant and kind of cost. The notes give caveats, and list the unpaired `runs`."""
+    """Returns a row for each activation, model and kind of cost (tokens, seconds or FLOPs).
+
+    The notes give caveats, and list the pre-training runs in `runs` that are not part of any pair.
+    """
     baseline = " or ".join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
     loss = "validation loss" if kind == "validation" else "smoothed training loss"
     difference = number(f"Δ loss to {baseline} at equal cost (95% CI)", "_difference")

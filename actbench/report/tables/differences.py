@@ -1,4 +1,7 @@
-"""The tables of differences from the baseline: confidence intervals, tests, means over tasks and power analysis."""
+"""The tables of differences from the baseline: confidence intervals, tests, means over tasks and power analysis.
+
+A cohort is a group of runs that may be compared with each other, and a variant is a cohort's runs with one activation.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
@@ -66,7 +69,10 @@ OVER_TASKS = (
 
 
 def result_tables(comparison_set: ComparisonSet, difference: float | None = None, power: float = 0.8) -> list[Table]:
-    """Returns all non-empty result tables, each followed by its details. For the arguments, see `seeds_table`."""
+    """Returns all non-empty tables of results, each followed by the tables that give its details.
+
+    For `difference` and `power`, see `seeds_table`.
+    """
     tables = []
     for _, of_kind in tables_by_kind(comparison_set, difference, power):
         tables += of_kind
@@ -145,7 +151,7 @@ def further_differences(comparison_set: ComparisonSet) -> Table:
 
 
 def one_pretraining_table(comparison_set: ComparisonSet) -> Table:
-    """Returns a row for each task and mean over tasks, for models that have only one pre-training seed."""
+    """Returns the scores of models that have only one pre-training seed: on each task, and averaged over tasks."""
     comparisons = compare_finetuning_seeds(comparison_set)
     tuned = [comparison for comparison in comparisons if comparison.cohort.measure == "finetune"]
     means = aggregates.over_tasks([comparison for comparison in tuned if not comparison.stated], aggregate=dict)
@@ -376,7 +382,7 @@ def _differences(
 
 
 def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:
-    """Returns a note for each model that lists its tasks and says which score represents each task."""
+    """Returns one note per model. The note lists the model's tasks, and says which score represents each task."""
     notes = []
     of_suite = aggregates.by_suite(comparisons)
     for model in dict.fromkeys(variant.model for variant in variants):
@@ -387,7 +393,7 @@ def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates
 
 
 def _missing(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:
-    """Names the variants that have no seed with all tasks."""
+    """Returns a note that names the variants for which no seed was run on all tasks, if there are any."""
     models = {variant.model for variant in variants}
     of_suite = aggregates.by_suite(comparisons)
     missing = {(model, comparison.variant.label) for model in models for comparison in of_suite[model]}

@@ -17,7 +17,8 @@ from actbench.store import Run
 def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compared: Sequence[Cohort]) -> Table:
     """Returns a row for each grid search over recipe `keys`: its finished or diverged tuning runs, the best first.
 
-    The values that were finally used are read from the `compared` runs, because they may lie between grid points.
+    The values that were finally used may lie between grid points. They are therefore read from `compared`, the groups
+    of runs that were trained after tuning.
     """
     by_best = _by_best(grids)
     rows = []

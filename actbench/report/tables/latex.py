@@ -13,10 +13,10 @@ from actbench.report.numbers import NOTHING, Bold
 from actbench.report.spelling import spelled
 from actbench.report.tables.layout import Cells, Panel, Row, headed_once, panels
 
-# At 8 pt: the characters in a line of 4.8 inches and in a column of 3.25 inches, and the lines on a short page.
+# At 8 pt: characters per line on a page (4.8 inches) and in a column (3.25 inches), and lines per short page.
 PAGE_WIDTH, COLUMN_WIDTH, PAGE_LINES = 86, 54, 46
 TEXT_WIDTH = 110  # 6 inches, for tables with many columns of text, which would wrap too often at PAGE_WIDTH
-MAX_GROUPED = 11  # columns side by side in a table whose columns are in groups
+MAX_GROUPED = 11  # the maximum number of columns side by side in a `grouped_table`
 # The special characters that our own tables use. pylatexenc converts all others.
 ESCAPES = {
     "\\": r"\textbackslash{}",
@@ -112,7 +112,7 @@ def _with_caption(name: str, title: str, blocks: list[Block], notes: Sequence[st
         caption = [rf"\caption{{{latex(spelled(title))}.}}", rf"\label{{tab:{name}}}"]
         if number:
             caption = [rf"\caption{{{latex(spelled(title))} (continued).}}"]
-        if number > 1:  # LaTeX can hold back only a few floats
+        if number > 1:  # LaTeX can queue only a few floats that it has not placed yet
             lines.append(r"\clearpage")
         lines.append(rf"\begin{{{environment}}}")
         lines += [f"  {line}" for line in (*caption, *STYLE, *body)]
@@ -129,7 +129,7 @@ def latex(text: str) -> str:
 
 
 def _escaped(character: str) -> str:
-    """Returns the LaTeX for a character. If the document lacks the package or font, its code point is printed."""
+    """Returns the LaTeX for a character. In a document that lacks the package or font, it prints the code point."""
     if character.isascii() or character in ESCAPES:
         return ESCAPES.get(character, character)
     code_point = f"[U+{ord(character):04X}]"

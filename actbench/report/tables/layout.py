@@ -1,8 +1,8 @@
 """Fits a table into a given width without dropping any characters, for the terminal and for LaTeX.
 
 A table that is too wide is narrowed in three steps. First, long leading columns, which identify a row, become a heading
-above the rows that share them. Next, cells wrap between words, text before numbers. Finally, columns that still do not
-fit move to further panels below.
+above the rows that share them. Next, cells wrap between words: first in text columns, then in numeric ones. Finally,
+columns that still do not fit move to further panels below.
 
 We do not use rich's tables, because they break names and numbers across lines and are a hundred times slower.
 """
@@ -19,7 +19,8 @@ from actbench.errors import strip_control_chars
 
 GAP = "  "  # between columns
 INDENT = "  "  # of rows beneath a heading
-NARROW = 13  # characters, as in "too few seeds". Text columns get narrower than this only after numbers have wrapped
+# A text column shrinks below this many characters only after the numeric columns have wrapped. It fits "too few seeds".
+NARROW = 13
 # Never broken across lines: "[−0.03, −0.01]", "(95% CI)", "< 0.001", "± 0.004" and "12.3 M".
 UNBROKEN = re.compile(r"\[[^\[\]]{1,30}\]|\(95% CI\)|[<>±] \d|\d (?:%|M|B|[KMG]iB|[mµ]?s|min|h|d)(?!\w)")
 NO_BREAK = "\N{NO-BREAK SPACE}"
@@ -60,7 +61,7 @@ class Panel:
 
 
 def headed_once(rows: Iterable[Row]) -> Iterator[Row]:
-    """Yields the rows, each without its heading if the row before it has the same."""
+    """Yields the rows, and omits a row's heading if it repeats the heading of the previous row."""
     above: list[str] = []
     for row in rows:
         yield Row([], row.lines) if row.heading == above else row
@@ -105,7 +106,7 @@ def bullets(sentences: Iterable[str], width: int) -> Iterator[str]:
 
 
 def wrapped(text: str, width: int, indent: str = "") -> list[str]:
-    """Breaks text between words; only a word longer than the line is folded. Lines after the first are indented."""
+    """Breaks text between words; only a word longer than the line is split. Lines after the first are indented."""
     if len(text) <= width:
         return [text]
     lines = textwrap.wrap(_with_unbroken_numbers(text), width, subsequent_indent=indent, break_on_hyphens=False)

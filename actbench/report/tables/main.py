@@ -76,7 +76,7 @@ def _heading(model: Cohort) -> str:
 
 
 def _means_over_tasks(comparison_set: ComparisonSet, model: Cohort) -> dict[Suite, dict[str, Comparison]]:
-    """Returns, for each of the model's suites of tasks, the comparison of scores by activation label."""
+    """Returns the comparisons of the model's mean scores, keyed by suite of tasks and then by activation label."""
     by_suite = {}
     for suite in comparison_set.suites:
         if suite.model_hash == model.model_hash and suite.quantity == "score":
@@ -157,7 +157,10 @@ def _difference(comparison: Comparison, digits: int) -> str:
 
 
 def _name(suite: Suite, suites: Mapping[Suite, object]) -> str:
-    """Returns a suite's column heading, as in "GLUE subset %". It is longer if the model has two such suites."""
+    """Returns a suite's column heading, as in "GLUE subset %".
+
+    If the model has several suites of the same kind, the heading includes the settings that distinguish them.
+    """
     is_unique = [each.task for each in suites].count(suite.task) == 1
     short = suite.key._replace(train_size=None, item_limit=None, settings=()).heading
     if len(suite.tasks) == 1:

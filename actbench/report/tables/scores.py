@@ -1,4 +1,7 @@
-"""The tables of each activation's losses and scores. differences.py has their differences and tests."""
+"""The tables of each activation's losses and scores. differences.py has their differences and tests.
+
+A cohort is a group of runs that may be compared with each other, and a variant is a cohort's runs with one activation.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
@@ -33,7 +36,7 @@ ZERO_SHOT = (
 
 
 def row_of(comparison: Comparison) -> dict[str, object]:
-    """Returns the keys that identify a comparison's row: model, task or corpus if there is one, activation and runs."""
+    """Returns the keys that identify a comparison's row: its model, task or corpus (if any), activation and runs."""
     cohort, variant = comparison.cohort, comparison.variant
     row: dict[str, object] = {"model": cohort.name}
     if cohort.task is not None:
@@ -316,7 +319,10 @@ def _scores(comparison: Comparison, also: str = "") -> dict[str, object]:
 
 
 def _other_scores(variant: Variant) -> dict[str, float]:
-    """The mean in percent of every score but the headline: by metric, and by evaluation set where there are several."""
+    """Returns every score except the headline score, in percent and averaged over the variant's runs.
+
+    The keys name the metric, and also the evaluation set if there are several.
+    """
     headline = variant.first.summary["headline"]["metric"]
     percents: dict[str, list[float]] = {}
     for run in variant.runs.values():
@@ -343,8 +349,8 @@ def _mean(values: Sequence[float | None]) -> float | None:
 
 
 def _validation_sets(comparison: Comparison) -> dict[str, list[SetLoss]]:
-    """Returns the measurements by validation set. A hash distinguishes different texts with the same name."""
-    first_texts: dict[str, str] = {}  # the hash of the text that keeps a name
+    """Returns the measurements by validation set. If different sets share a name, a hash is appended to later ones."""
+    first_texts: dict[str, str] = {}  # name -> the hash of the first set with that name
     for run in comparison.cohort.runs:
         for name, recorded in run.info["data"].get("validation_sets", {}).items():
             first_texts.setdefault(name, recorded["hash"])

@@ -34,8 +34,8 @@ FINETUNING = {  # key -> display name
     "tune": "trained parameters",
     "protocol": "protocol",
 }
-# Keys that have a row of their own, or are part of an activation's label. Any other key of the model, the batch or the
-# recipe's fine-tuning is shown whenever it differs from its default, so that a new key cannot be forgotten.
+# Keys that have a row of their own, or are part of an activation's label. Any other key in the recipe's `model`,
+# `batch` or `finetuning` section is shown whenever it differs from its default, so that a new key cannot be forgotten.
 SHOWN_ELSEWHERE = {
     *("layout", "positions", "dropout", "moe", "experts", "top_k", "sequences", "length", "accumulate", "lr"),
     *("activation", "activation_overrides", "activation_scale", "tie_embeddings", "init_std"),
@@ -129,7 +129,7 @@ def _cell(values: Sequence[tuple[str, object]]) -> str:
         return _listed([value for of_label in by_label.values() for value in of_label])
     parts = [f"{shown} with {join(names)}" for shown, names in labels.items()]
     if labels and all(value is not None for _, value in values):
-        parts[0] = next(iter(labels))  # the usual value needs no names
+        parts[0] = next(iter(labels))  # the first value is shown without its activations' names
     return "; ".join(parts)
 
 
@@ -240,7 +240,7 @@ def _optimizer(recipe: Recipe) -> Settings:
 
 
 def coefficient_settings(run: Run) -> Settings:
-    """Returns the learning rate and the schedule of the activation's coefficients. Both are None if it has none."""
+    """Returns the learning rate and schedule for the activation's coefficients; both are None without coefficients."""
     optimizer = run.recipe.optimizer
     settings = optimizer.activation
     if not run.info["model"]["activation_parameters"]:

@@ -1,4 +1,4 @@
-"""Tables that are defined once and rendered for the terminal, the page, Markdown, LaTeX, CSV and JSON."""
+"""Tables that are defined once and rendered for the terminal, HTML, Markdown, LaTeX, CSV and JSON."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def number(title: str, key: Key = "", show: Callable[[Any], str] = str) -> Colum
 
 
 def estimate(title: str, key: Key, value: str, digits: int, sign: str = "", interval: str = "interval_95") -> Column:
-    """A column of numbers with their intervals, both nested under `key`."""
+    """A column of numbers with intervals. `key` selects a mapping, in which `value` and `interval` are their keys."""
     return number(title, key, lambda nested: with_interval(nested[value], nested[interval], digits, sign))
 
 

@@ -80,8 +80,8 @@ def verdicts_table(
     """Returns the table of paired differences, followed by the tables of tasks and of claims.
 
     `not_begun` is the number of runs that have not started. The warning that an early gain may fade appears at
-    most once, and only if `is_last`. `last_notes` are added to the last of these tables, so that they stay on the
-    screen. Only the `evidence` table, with our published results, comes after that.
+    most once, and only if `is_last`. `last_notes` are added to the last of these tables, so that they do not
+    scroll off the screen. Only the `evidence` table, with our published results, comes after that.
     """
     differences = verdict_rows(comparison_set)
     notes = length_notes(comparison_set.all, with_limit=is_last and not any(claim.has_one_length for claim in claims))
@@ -102,7 +102,8 @@ def verdicts_table(
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(comparison.variant.label, of_activation, comparison.cohort.name))
     differences = replace(differences, notes=tuple(notes))
-    if evidence and evidence.rows:  # move the retention notes to this table, to keep them on the last screen
+    if evidence and evidence.rows:
+        # Move the notes on how much of an early gain remains to the last table, so that they stay on the screen.
         evidence = replace(
             evidence, notes=(*(note for claim in claims for note in claim.retention_notes), *evidence.notes)
         )
@@ -112,7 +113,7 @@ def verdicts_table(
     if tables:
         tables[-1] = replace(tables[-1], notes=(*last_notes, *tables[-1].notes))
     if evidence and evidence.rows:
-        # The evidence table ends the screen, so the notes on the claims can follow their rows.
+        # The evidence table is printed last, so the claims table need not put its notes before its rows.
         tables = [*(replace(table, notes_first=False) for table in tables), evidence]
     return _chained(*tables) if tables else differences
 

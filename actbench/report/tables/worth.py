@@ -1,4 +1,8 @@
-"""Reports the equivalent of each loss difference in training tokens, as a sentence and as a table."""
+"""Reports the equivalent of each loss difference in training tokens, as a sentence and as a table.
+
+The code calls this equivalent `worth`: the number of tokens that the baseline needs to reach an activation's loss,
+divided by the number that both were trained on.
+"""
 
 from collections.abc import Mapping
 from typing import TypedDict
@@ -31,7 +35,7 @@ def worth_facts(worth: Worth) -> WorthFacts:
 
 
 def worth_sentence(name: str, worth: Worth, model: str = "") -> str:
-    """Describes the equivalent of a gain or loss in training tokens, and the step time at which it saves time.
+    """Says how many tokens the baseline needs to match an activation, and when the activation would save time.
 
     For example: "The baseline needs at least 15% more tokens to reach mine's loss. So mine saves time here if its steps
     are less than 15% slower." If `model` is given, the sentence starts by naming it.

@@ -1,6 +1,7 @@
 """Launchers run a study's tasks on this machine, on Slurm or on Ray. Each is a module with an `open_launcher`.
 
-A launcher submits tasks, reports which have ended, and stops them. `run_tasks` waits for the tasks of any launcher.
+A task is one pre-training run or one downstream job. A launcher submits tasks, reports which have ended, and stops
+them. `run_tasks` waits for the tasks of any launcher.
 """
 
 import importlib
@@ -38,7 +39,8 @@ def run_tasks(
 ) -> None:
     """Runs the tasks. As each one ends, calls `ended(task, result)` and submits the tasks that it returns.
 
-    Raises Interrupted with the message `stopped` after a signal, when all jobs have saved their state and ended.
+    After a signal, waits until all jobs have saved their state and ended, then raises Interrupted with the message
+    `stopped`.
     """
     with idle.keeping(), interruptible(stopped):
         try:

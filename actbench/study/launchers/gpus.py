@@ -29,7 +29,10 @@ class GpuRequest:
     has_warned: bool = False
 
     def check(self, tasks: Sequence[Task], runs: Path) -> None:
-        """Raises BadInput if a job's GPUs are too few for its run. Warns, once, of jobs with none or with idle GPUs."""
+        """Raises BadInput if a job requests too few GPUs for its run.
+
+        Warns once if the jobs request no GPU, or more GPUs than they use.
+        """
         tasks = [task for task in tasks if _device(task, runs) != "cpu"]
         # Downstream jobs use one GPU, but share the launcher's options with pre-training, which decides the number.
         devices = {task.recipe.name: task.recipe.hardware.devices for task in tasks if task.recipe}

@@ -31,7 +31,7 @@ class LocalOptions(Section):
     """The options of --launcher-set."""
 
     jobs: Positive = 1  # how many tasks at once
-    quiet: bool = True  # whether a single job writes its messages to a log, as several jobs do
+    quiet: bool = True  # write messages to log files even if `jobs` is 1; parallel jobs always do
 
 
 def open_launcher(runs: Path, folder: Path, given: Source) -> LocalLauncher:
@@ -124,9 +124,10 @@ class LocalLauncher:
         self.queued.clear()
 
     def _next_job(self) -> Job:
-        """Returns the first queued job whose compiled code no running worker holds, or else the first queued job.
+        """Returns the first queued job whose compiled code is not already loaded in a running worker.
 
-        This avoids loading the same code in two workers while there is other work.
+        If there is none, returns the first queued job. The aim is to avoid loading the same code in two workers while
+        there is other work.
         """
         in_workers = {job.code for job in self.running if job.code}
         return next((job for job in self.queued if job.code not in in_workers), self.queued[0])
@@ -134,8 +135,8 @@ class LocalLauncher:
     def _successor(self, job: Job) -> Job | None:
         """Returns the next queued job that can reuse the compiled code of `job`, if there is one.
 
-        Returns None if that job trains another model while runs of this model still wait for a worker. Otherwise a
-        model's short runs would wait for its long runs.
+        Returns None if the queued job belongs to another model, while runs of `job`'s own model still wait for a
+        worker. Without this rule, the short runs that give an early result would wait for the long runs.
         """
         same_code = next((other for other in self.queued if job.code and other.code == job.code), None)
         if same_code is None:
@@ -180,7 +181,8 @@ class LocalLauncher:
     def _leaves_worker_reusable(self, job: Job) -> bool:
         """Whether the job's worker can take another task.
 
-        It cannot after an error, even a compiler error that the run has survived, because its state is then unknown.
+        After any error the worker's state is unknown, so it is not reused. This includes a compiler error that the run
+        has survived.
         """
         if job.recipe and not leaves_no_state(job.task, job.recipe):
             return False

@@ -45,7 +45,7 @@ def keys_worth_sharing(plans: Sequence[Plan]) -> frozenset[str]:
 
 
 def compiles_tiny_models(recipes: Sequence[Recipe]) -> bool:
-    """Whether tiny models among these runs will share code for the CPU, as far as that is known before planning."""
+    """Whether tiny models among these recipes will share compiled CPU code, as far as is known before planning."""
     tiny = [recipe for recipe in recipes if is_tiny(recipe) and recipe.hardware.compile != "never"]
     if len(tiny) < 2 or not has_compiler("cpu") or not is_long_enough_to_compile(tiny, "cpu"):
         return False
@@ -56,8 +56,8 @@ def leaves_no_state(task: Task, recipe: Recipe) -> bool:
     """Whether a task on this recipe's model leaves no state in its process that could affect a later task.
 
     A user's activation might leave state, such as a counter in its module or a patch to torch. So a worker ends after
-    such a task, and the next one loads the compiled code from torch's disk cache. Loggers keep state too: trackio keeps
-    its first folder.
+    such a task, and the next one loads the compiled code from torch's disk cache. Loggers leave state too: trackio goes
+    on writing to the first folder that it was given.
     """
     for name in {spec.name for spec in placement(recipe.model).values()}:
         if source_file(name) or not is_built_in(name):

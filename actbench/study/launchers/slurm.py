@@ -45,7 +45,7 @@ ENDED = {
 USER_SETTINGS = ("SBATCH_", "SLURM_CLUSTERS", "SLURM_CONF", "SLURM_JWT")  # prefixes of variables
 MAX_ARRAY = 1000  # Slurm's default limit is 1001
 POLL_S = 10.0  # queue polling interval
-FIRST_TIMEOUT_S, TIMEOUT_S, RETRY_S = 20.0, 900.0, 3.0  # of squeue: at start-up, later, and between attempts
+FIRST_TIMEOUT_S, TIMEOUT_S, RETRY_S = 20.0, 900.0, 3.0  # squeue's first and later timeouts, and its retry delay
 
 
 def _minutes(value: Any) -> int:
@@ -102,7 +102,7 @@ def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
     values["additional_parameters"] = {"requeue": True, "ntasks": 1, **(options.additional_parameters or {})}
     if "cpus_per_gpu" not in values:
         cpus = values.setdefault("cpus_per_task", 1)
-        # srun does not inherit it since Slurm 22.05
+        # Since Slurm 22.05, srun does not inherit --cpus-per-task from sbatch.
         values["srun_args"] = [f"--cpus-per-task={cpus}", *(options.srun_args or [])]
     try:
         python = shlex.join([sys.executable, *([] if _imports_from_working_folder() else ["-P"])])
@@ -117,7 +117,8 @@ def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
 def _imports_from_working_folder() -> bool:
     """Whether this process imports from the working folder, as under `python -m`.
 
-    If it does not, its jobs must not either, because a user's file such as statistics.py could shadow a module.
+    Jobs may import from that folder only if this process does, because a user's file such as statistics.py could
+    shadow a module.
     """
     return not {"", str(Path.cwd())}.isdisjoint(sys.path)
 
@@ -129,7 +130,7 @@ class Work(Checkpointable):
         self.task, self.runs = task, runs
 
     def __call__(self) -> TaskResult:
-        """Performs the task. A signal first saves its state, then ends the process.
+        """Performs the task. On a signal, saves the task's state and then ends the process.
 
         Slurm sends SIGTERM before it reclaims the node and, at submitit's request, SIGUSR2 before the time limit. In
         either case the job goes back into the queue, unless Slurm is ending or requeuing it already.
@@ -153,7 +154,7 @@ class Work(Checkpointable):
 
 @contextmanager
 def _outside_this_job() -> Iterator[None]:
-    """Hides the variables of the allocation that this process may run in: new jobs would inherit them."""
+    """If this process runs in a Slurm job, hides that job's environment variables, which new jobs would inherit."""
     settings = {name: value for name, value in os.environ.items() if name.startswith(USER_SETTINGS)}
     with clean_env() if "SLURM_JOB_ID" in os.environ else nullcontext():
         os.environ.update(settings)
@@ -163,8 +164,8 @@ def _outside_this_job() -> Iterator[None]:
 def _is_running(job: str) -> bool:
     """Whether the job is running.
 
-    `job` must be an array task id, as in "12_3". One job's plain id is also the id of its array, and would match all
-    jobs in it.
+    `job` must be an array task id, as in "12_3". A plain job id will not do: one job in each array shares its id with
+    the array, so that id would match all of the array's jobs.
     """
     return _squeue(f"--job={job}", "--format=%T").stdout.strip() == "RUNNING"
 
@@ -177,7 +178,7 @@ def _squeue(*options: str, timeout: float | None = None) -> subprocess.Completed
 
 
 class SlurmLauncher:
-    """Submits each call's tasks as one array. The jobs outlive this process, unless Ctrl-C stops it."""
+    """Submits the tasks of each `submit` call as one job array. Jobs outlive this process, except after Ctrl-C."""
 
     def __init__(self, runs: Path, executor: SlurmExecutor, keep_jobs: bool, gpus: int = 0):
         self.runs, self.executor, self.keep_jobs = runs, executor, keep_jobs
@@ -198,7 +199,7 @@ class SlurmLauncher:
                     raise BadInput(Problem(problem, hint=f"scancel {job}, or wait for it")) from None
 
     def submit(self, tasks: Sequence[Task]) -> list[str]:
-        """Reuses an active job for a task if that job covers any of the task's runs."""
+        """Submits the tasks. If an earlier process's job is still working on any of a task's runs, reattaches to it."""
         jobs: dict[int, str] = {}  # by task index
         for i, task in enumerate(tasks):
             run_ids = next((ids for ids in self.earlier if not set(ids).isdisjoint(task.run_ids)), None)
