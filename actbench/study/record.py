@@ -36,10 +36,10 @@ class StudyRecord:
     runs: tuple[str, ...]  # the runs that take part in comparisons
     tuning_runs: tuple[str, ...]
     grids: tuple[tuple[str, ...], ...]  # the tuning runs of each grid whose best point is known
-    shorter: dict[str, str]  # the baseline's runs on a smaller budget, by the id of the full-budget run
+    shorter: dict[str, str]  # maps a full-budget run of the baseline to its repeat on a smaller budget
     waiting: int  # the number of runs whose ids depend on tuning runs that have not ended
     stated: str  # the file that records when the claims were stated
-    fits: StoredFits | None = None
+    fits: StoredFits | None = None  # function approximation: small networks fitted to smooth functions
     file: str = ""  # the study file
     file_hash: str = ""  # the hash of the study file's data
     working_folder: str | None = None  # None after an import

@@ -19,7 +19,10 @@ WITHOUT_EFFECT = "Every such key is part of a run's name, even if it has no effe
 
 
 def retraining_notes(graph: Graph) -> list[str]:
-    """Returns one note for each activation and each set of keys in which its finished and planned runs differ."""
+    """Returns notes that name the recipe keys in which planned runs differ from the most similar finished runs.
+
+    Runs that have the same activation and differ in the same keys share one note.
+    """
     study_folders = {plan.folder for node in graph.nodes for plan in node.all_plans}
     counts: Counter[tuple[str, tuple[str, ...], bool]] = Counter()
     for node in graph.nodes:
@@ -51,7 +54,8 @@ def _differing_keys(recipe: Recipe, run: Run) -> tuple[str, ...]:
 def _settings(recipe: Recipe) -> dict[str, object]:
     """Returns the recipe's settings for comparison, without logging, checkpointing and the activation's name.
 
-    The name is left out: each run copies the user's file and stores the copy's path, so the names would always differ.
+    The name is left out because a finished run records the path of its own copy of the user's file. That path would
+    always differ from the one in a planned recipe.
     """
     left_out = {"logging": True, "checkpoint": True, "model": {"activation": {"name"}}}
     return recipe.model_dump(mode="json", exclude=left_out)  # type: ignore[arg-type]

@@ -1,4 +1,8 @@
-"""Runs a study: launches its unfinished runs, then each run's downstream jobs, and writes the report."""
+"""Runs a study: launches its unfinished runs, then each run's downstream jobs, and writes the report.
+
+A *statement* is a time-stamped copy of the study's claims and comparisons. It shows whether they were stated before the
+runs. A *node* is one pre-training run with its downstream jobs.
+"""
 
 import os
 from collections.abc import Callable, Collection
@@ -92,9 +96,9 @@ def run_study(
     study is trained (see `select`), but the report still covers all finished runs. The claims and comparisons are
     recorded before anything runs.
 
-    `on_progress` is called whenever a task ends. `on_verdicts` is called with a model's verdicts as soon as its
-    pre-training runs have ended, and with a claim's verdict as soon as that claim's runs have ended. It is not called
-    for the study's last task.
+    `on_progress` is called whenever a task ends. `on_verdicts` is called with a model's verdicts as soon as the model's
+    pre-training runs have ended, and with a claim's verdict as soon as that claim's runs have ended. `on_verdicts` is
+    not called after the study's last task.
 
     Raises BadInput if the record of the claims is damaged. Raises Interrupted after a signal, once the active runs have
     saved their state; calling again resumes.
@@ -172,7 +176,10 @@ def report_recorded(location: Location, changes: Changes) -> tuple[Path | None, 
 
 
 def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> StudyRecord:
-    """Updates the record with the study file's current text and claims, checking new claims against the experiments."""
+    """Updates the record with the study file's current claims and report text, such as the title.
+
+    New claims are checked against the study's experiments.
+    """
     snapshot = record.snapshot
     assert snapshot is not None, "a study with a file has a snapshot"
     source = read_chain(location.file)
@@ -296,7 +303,10 @@ def _statements(
 
 
 def _approximate(graph: Graph) -> dict[str, str]:
-    """Runs the missing fits of smooth functions, which need no launcher. Returns the reason for each failure."""
+    """Fits small networks to the study's smooth target functions, and returns the reason for each failed fit.
+
+    Fits that are already stored are skipped. The others run in this process, without a launcher.
+    """
     request = graph.study.approximation
     if request is None:
         return {}

@@ -1,4 +1,7 @@
-"""Decides which of a study's tasks can start, and reports each one that ends."""
+"""Decides which of a study's tasks can start, and reports each one that ends.
+
+A *node* is one pre-training run with its downstream jobs (`follow_ups`). *Tuning runs* are the runs of a grid search.
+"""
 
 import re
 import textwrap
@@ -22,7 +25,10 @@ from actbench.training.runtime import hardware
 
 @dataclass(frozen=True)
 class TaskEnded:
-    """The event that a task has ended, as number `done` of `total`. `summary` gives its result in a few words."""
+    """The event that a task has ended. With this task, `done` of the `total` tasks have ended.
+
+    `summary` gives the task's result in a few words.
+    """
 
     task: Task
     done: int
@@ -46,7 +52,8 @@ class TaskEnded:
 class Scheduler:
     """Finds runnable tasks, at the start and whenever one ends, and reports each task's result.
 
-    Runs with a grid wait for the tuning runs of all grids, so that they start in the study's order.
+    A run that depends on a grid search waits for the tuning runs of all grids, not only its own grid. The waiting runs
+    can then start in the order in which the study lists them.
     """
 
     def __init__(
@@ -63,8 +70,8 @@ class Scheduler:
         self.graph, self.retry, self.on_progress = graph, retry, on_progress
         self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
         self.pace = Pace(jobs or 1)
-        self.submitted: dict[str, int | None] = {}  # by run id: its `_failed_at` when it was submitted
-        self.under_way: dict[str, Task] = {}  # by run id: what was submitted and has not yet ended
+        self.submitted: dict[str, int | None] = {}  # maps a run's id to the value of `_failed_at` at submission
+        self.under_way: dict[str, Task] = {}  # the tasks that were submitted and have not yet ended, by run id
         self.tuning: set[str] = set()  # the ids of the tuning runs in `under_way`
         self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
         self.total = self.done = 0  # tasks
@@ -146,9 +153,9 @@ class Scheduler:
         return self.pace.seconds_for(pretrainings), n_follow_ups
 
     def _after_tuning(self) -> list[Task]:
-        """Returns the tasks that can start once all tuning runs have ended, and none before that.
+        """Returns the tasks that follow the tuning runs, or an empty list if a tuning run has not yet ended.
 
-        These are the tuning runs that extend a grid or, if no grid is extended, the runs that waited for tuning.
+        If a grid is extended, the tasks are its new tuning runs. Otherwise they are the runs that waited for tuning.
         """
         if self.tuning:
             return []
@@ -176,7 +183,7 @@ class Scheduler:
         return tasks
 
     def _shares_code(self, task: Task, node: Node) -> bool:
-        """Whether the task's run shares compiled code with other runs. Warns if only a missing compiler prevents it."""
+        """Whether the task's run shares compiled code with other runs. Warns if it would, but a compiler is missing."""
         is_local = self.jobs is not None
         if not is_local or task.recipe is None or not self.study.shares_code(task.recipe):
             return False

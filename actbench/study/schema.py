@@ -53,7 +53,7 @@ class Experiment(Section):
 
     @property
     def values_by_key(self) -> list[tuple[str, list[Any]]]:
-        """Each recipe key of the axes with its values. An axis of several keys gives an entry for each."""
+        """A (recipe key, values) pair for each axis. An axis that varies several keys gives one pair per key."""
         columns = []
         for axis, values in self.axes.items():
             keys = keys_of(axis)

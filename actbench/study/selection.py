@@ -1,4 +1,7 @@
-"""`--only` and `--seeds`: restricts a study to some of its activations, models, tasks or seeds."""
+"""`--only` and `--seeds`: restricts a study to some of its activations, models, tasks or seeds.
+
+A *node* is one pre-training run with its downstream jobs (`follow_ups`).
+"""
 
 from collections.abc import Collection
 from dataclasses import replace
@@ -45,7 +48,7 @@ def select(graph: Graph, names: Collection[str], seeds: int | None = None) -> Gr
 
 
 def _with_first_seeds(nodes: list[Node], count: int) -> list[Node]:
-    """Keeps the nodes with each model's first `count` seeds, in the order of the study file."""
+    """Keeps the nodes whose seed is among the first `count` seeds that the study file lists for their model."""
     first_seeds = {}
     for model, model_nodes in grouped(nodes, lambda node: node.model).items():
         first_seeds[model] = list(dict.fromkeys(node.plan.recipe.seed for node in model_nodes))[:count]

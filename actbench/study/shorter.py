@@ -1,9 +1,14 @@
-"""The baseline's second, smaller budget, from which analysis/exchange.py converts loss differences into tokens."""
+"""Shortens a recipe, so that the baseline can also be trained on a smaller budget.
+
+From the baseline's losses at the two budgets, analysis/exchange.py converts a difference in loss into the equivalent
+number of training tokens.
+"""
 
 from actbench.config import Recipe
 from actbench.config.schema import BudgetSection
 
-# Small enough to give a clear difference in loss, and large enough for the slope to hold at the full budget.
+# The smaller budget as a fraction of the full one. It is small enough to give a clear difference in loss, and large
+# enough that the measured slope of loss against tokens still holds at the full budget.
 SHORTER = 2 / 3
 SUFFIX = "-shorter"
 MAX_NAME = 61  # characters of a recipe's name

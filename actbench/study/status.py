@@ -17,7 +17,9 @@ State = Literal["finished", "running", "failed", "interrupted", "to do", "waitin
 
 @dataclass(frozen=True)
 class Progress:
-    """The progress of a pre-training run (in steps), of a downstream job (in runs), or of the smooth-function fits.
+    """The progress of a pre-training run (in steps), a downstream job (in runs), or function approximation (in fits).
+
+    Function approximation fits small networks to smooth functions.
 
     `label` distinguishes runs whose names differ only in the hash. `total` is None for a budget in minutes. `loss` is
     the validation loss of a finished run, and the last training loss otherwise. `failed` maps the ids of failed runs to
@@ -36,12 +38,12 @@ class Progress:
 
 
 def status(graph: Graph) -> list[Progress]:
-    """Returns a line for each pre-training run and then for its downstream jobs. Any function fits come last."""
+    """Returns a line for each pre-training run, followed by its downstream jobs. Function approximation comes last."""
     return [line for group in status_by_node(graph) for line in group]
 
 
 def status_by_node(graph: Graph) -> list[list[Progress]]:
-    """The lines of `status` in groups: one per node, then one for the fits."""
+    """Groups the lines of `status`: one group per pre-training run (node), then one for function approximation."""
     groups = []
     labels = run_labels({node.run.id: node.plan.recipe for node in graph.nodes})
     for node in graph.nodes:

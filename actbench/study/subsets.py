@@ -1,7 +1,8 @@
-"""Decides whether the pairs of a study share their random subsets of the training examples, where `draws` is not set.
+"""Chooses the default of `draws`: whether all pairs are fine-tuned on the same random subsets of the training examples.
 
-Each pair should have its own subsets. Otherwise the confidence interval leaves out the variance between subsets. But a
-study that has already been fine-tuned on shared subsets keeps those runs, and its report says what the verdict covers.
+A *pair* is a run of an activation and the baseline's run with the same pre-training seed. Each pair should have its own
+subsets. Otherwise the confidence interval leaves out the variance between subsets. But a study that has already been
+fine-tuned on shared subsets keeps those runs, and its report says what the verdict covers.
 """
 
 import re
@@ -26,10 +27,13 @@ def with_subsets_decided(jobs: Sequence[Job], runs: Path) -> Sequence[Job]:
 
 
 def _has_stored_runs(jobs: Sequence[Job], as_in_file: Sequence[Job], runs: Path) -> bool:
-    """Whether `runs` has a fine-tuning run of these jobs whose seed depends on the default of `draws`."""
+    """Whether the folder `runs` holds a fine-tuning run of these jobs.
+
+    Only runs whose fine-tuning seed depends on the default of `draws` count.
+    """
     sizes: dict[tuple[str, int], set[str]] = {}  # by the parent's name and the fine-tuning seed
     for job, original in zip(jobs, as_in_file, strict=True):
-        if job.recipe.seed == 0:  # it has the same fine-tuning seeds with either value
+        if job.recipe.seed == 0:  # its fine-tuning seeds are the same for both values of `draws`
             continue
         for follow_up, written in zip(job.follow_ups, original.follow_ups, strict=True):
             if isinstance(follow_up, FinetuneFollowUp) and getattr(written, "draws", None) is None:

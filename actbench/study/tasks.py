@@ -67,8 +67,8 @@ def plan_run(recipe: Recipe, runs: Path, shares_code: bool = False) -> Plan | Im
 def perform(task: Task, runs: Path) -> TaskResult:
     """Runs the task in this process. Finished runs are skipped.
 
-    Waits for runs that another process holds, then resumes any left unfinished. Raises Interrupted after a
-    signal, with the state saved. A run's manifest records whether it succeeded.
+    If another process has locked one of the runs, waits for that process, and resumes the run if it is left unfinished.
+    Raises Interrupted after a signal, with the state saved. A run's manifest records whether it succeeded.
     """
     keep_freed_memory()
     warnings: list[str] = []
@@ -105,7 +105,8 @@ def _pretrain(
     recipe: Recipe, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None, shares_code: bool
 ) -> None:
     if recipe.corpus.source == "builtin":
-        # Once the run's folder exists, planning no longer reuses a run on another version of the built-in corpus.
+        # Create the run's folder first. Otherwise planning could reuse a run that was trained on another version of the
+        # built-in corpus.
         (runs / run_ids[0]).mkdir(parents=True, exist_ok=True)
     with muted():  # the study has already logged the messages from planning
         planned = plan_run(recipe, runs, shares_code)

@@ -1,4 +1,7 @@
-"""Checks before training that a recipe's activations will train as intended and can be saved with the run."""
+"""Checks before training that a recipe's activations will train as intended and can be saved with the run.
+
+A *slot* is an activation's site in the model, such as "layers.0" or "pooler".
+"""
 
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
@@ -50,7 +53,7 @@ def check_activations(recipe: Recipe) -> None:
 
 
 def check_comparable(model: BertSection | GptSection) -> None:
-    """Runs the checks of `try` on the user's activations, for studies too. Raises BadInput if one fails."""
+    """Checks the user's activations in a study as `actbench try` does. Raises BadInput if a check fails."""
     for name, (slot, _) in _users_activations(model).items():
         if not name.startswith("actbench."):  # skips the control activations of the shipped studies
             cls: type = get(name)
@@ -134,7 +137,7 @@ def _observed_faults(build: Callable[[], Activation], width: int, length: int) -
 
 @lru_cache
 def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str]:
-    """Returns warnings about a user's activation that trains correctly at this site, but may surprise the user."""
+    """Returns warnings about a user's activation at this site: behaviour that is allowed, but may be unexpected."""
     spec = placement(model)[slot]
     name = spec.name
     build, width = _builder(model, slot)

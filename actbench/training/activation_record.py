@@ -1,4 +1,7 @@
-"""Records the coefficients of a run's activations, the coefficients' gradients, and a sample of the inputs."""
+"""Records the coefficients of a run's activations, the coefficients' gradients, and a sample of the inputs.
+
+*Coefficients* are an activation's learnable parameters. A *slot* is its site in the model, such as "layers.0".
+"""
 
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
@@ -73,7 +76,10 @@ def write_activations(
     initial: dict[str, Coefficients],
     inputs: dict[str, Tensor],
 ) -> None:
-    """Writes each site's activation, width, and `initial` and final coefficients, and the sample of its `inputs`."""
+    """Writes activations.json, and saves the sampled `inputs` in activation_inputs.safetensors.
+
+    For each site, activations.json lists the activation, its width, and its `initial` and final coefficients.
+    """
     final = coefficients(model)
     specs = placement(config)
     slots: list[Slot] = [

@@ -143,13 +143,16 @@ def size_remedy(model: BertSection | GptSection, spec: ActivationSpec, *, may_se
 
 
 def _option_for_size(model: BertSection | GptSection, spec: ActivationSpec) -> str:
-    """Returns the change to a block's options that matches its parameter count at any width, or "" if none does."""
+    """Returns a hint on how to change a block's options so that it matches GELU's parameter count at any width.
+
+    Returns "" if no such change exists.
+    """
     blueprint = matched_block(model, spec).blueprint
     given = list(size_settings(blueprint.cls, spec.options, "option"))
     without_size = ActivationSpec(name=spec.name, **without_settings(spec.options, [*given, RESIZE]))
     with suppress(BadInput):
         if is_matched(model, without_size):
-            # A run does not record an option that repeats a default.
+            # `given` may be empty, because a run does not record an option that equals its default.
             names = given or size_settings(blueprint.cls, spec.options, "default")
             return f"leave it to actbench to choose {' and '.join(names)}: give no option for its size"
     return option_for_inner_width(blueprint)

@@ -9,7 +9,8 @@ from torch import Tensor, nn
 from actbench.activations.context import seeded
 from actbench.activations.custom.isolation import isolated
 
-TOLERANCE = 1e-4  # relative to the largest logit; experts round differently with the number of tokens that they get
+# Relative to the largest logit. It is not zero, because an expert's rounding errors depend on how many tokens it gets.
+TOLERANCE = 1e-4
 
 
 @torch.no_grad()
@@ -28,7 +29,8 @@ def sees_later_tokens(model: nn.Module, tokens: Tensor, vocab_size: int) -> bool
     original = logits(tokens)
     T = len(tokens)
     changes = []
-    for n_kept in (1, T // 3 + 1, T // 2 + 1, max(1, T - 1)):  # uneven, so as to cut through chunks of any size
+    # The prefix lengths are irregular, so that some prefix ends inside a chunk, whatever chunk size the model uses.
+    for n_kept in (1, T // 3 + 1, T // 2 + 1, max(1, T - 1)):
         other = torch.cat((tokens[:n_kept], (tokens[n_kept:] + 1) % vocab_size))
         changes.append((logits(other) - original)[:n_kept].abs().max())
     # A user's code may count its calls, or be random even in eval mode, so the tolerance includes the variation between

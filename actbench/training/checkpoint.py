@@ -54,7 +54,7 @@ def _first_not_finite(model: nn.Module) -> str | None:
 
 
 def write(state: State, writer: RunWriter, unhashed: Collection[str] = ()) -> None:
-    """Writes the checkpoint with the hashes of the run's other files, except the files named in `unhashed`."""
+    """Writes the checkpoint. It includes the hash of each of the run's other files that is not named in `unhashed`."""
     file_hashes = {name: size_and_hash for name, size_and_hash in writer.file_hashes().items() if name not in unhashed}
     writer.checkpoint.parent.mkdir(exist_ok=True)
     # Given an open file instead of a path, torch reports why a write failed.
@@ -135,7 +135,7 @@ def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
     if writer.checkpoint.exists():
         hardware = replace(hardware, pieces=recorded.get("pieces", 1))
     if writer.checkpoint.exists() or recorded.get("compile_failed"):
-        hardware = hardware.in_precision_of(recorded)  # even if this device only emulates it
+        hardware = hardware.in_precision_of(recorded)  # even if this device only emulates that precision
     if recorded.get("compile_failed"):
         hardware = replace(hardware, compiled=False, compile_failed=True)
     if writer.checkpoint.exists() and not recorded.get("fused_dropout"):

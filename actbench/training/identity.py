@@ -5,8 +5,8 @@
 
 The same command therefore finds its finished run again, and any change that affects the result gives a new run.
 Settings at their default are left out, so adding a setting changes no name. tests/training/run_names.yaml pins the
-names and the defaults. legacy/compat.py lists the older names under which a run may be stored. It imports this file,
-and the planning code imports both.
+names and the defaults. legacy/compat.py lists the older names under which a run may be stored. That module imports this
+one, and the planning code imports both.
 """
 
 from __future__ import annotations
@@ -54,12 +54,12 @@ def name_prefix(recipe: Recipe) -> str:
 
 
 def activation_tag(model: BertSection | GptSection) -> str:
-    """Returns the layers' activations for a run's name: "gelu", "gelu+raf", or "mixed" for four or more."""
+    """Returns the activation part of a run's name: "gelu", "gelu+raf", or "mixed" for four or more activations."""
     in_layers = [spec for slot, spec in placement(model).items() if slot != POOLER]
     names = dict.fromkeys(short_name(spec.name) for spec in in_layers)
     if len(names) > MAX_NAMED_ACTIVATIONS:
         return "mixed"
-    return "+".join(names).lower().replace("/", "-")  # a run is one folder
+    return "+".join(names).lower().replace("/", "-")  # a slash in the name would create a subfolder
 
 
 def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
@@ -76,7 +76,7 @@ def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
 def pretraining_identity(recipe: Recipe, data_hash: str, set_facts: Mapping[str, SetFacts]) -> Identity:
     """Returns the identity of a pre-training run.
 
-    `data_hash` covers the corpus, its split and the tokenizer. `set_facts` describe the extra validation sets.
+    `data_hash` covers the corpus, its split and the tokenizer. `set_facts` is the extra validation sets' metadata.
     """
     identity: Identity = {"kind": "pretrain", "recipe": recipe.identity(), "data": data_hash}
     if set_facts:  # the validation sets affect the recorded results, though not the training
@@ -101,11 +101,11 @@ def import_identity(
 def finetuning_name(
     parent: Run, data: TaskData[Any], settings: FinetuneSettings, seed: int, ignored: Collection[str]
 ) -> str:
-    """Returns the name of a fine-tuning of a finished run. The `ignored` settings are left out of its identity."""
+    """Returns the name of a run that fine-tunes `parent`. The `ignored` settings are left out of its identity."""
     assert parent.manifest is not None
     left_out = {*WITHOUT_EFFECT, *settings.switched_off, *ignored, "clip_norm"}
     counted = settings.model_dump(mode="json", exclude_defaults=True, exclude=left_out)
-    if settings.clip_norm is not None:  # even at its default: a name without it means no clipping
+    if settings.clip_norm is not None:  # hashed even at its default, because its absence stands for no clipping
         counted["clip_norm"] = settings.clip_norm
     task = data.task.name
     identity = {

@@ -22,9 +22,10 @@ from actbench.training.runtime.distributed import is_main_process
 
 
 def resume_shorter_run(planned: Plan) -> None:
-    """Initialises a run that has no checkpoint from the longest shorter run that is a prefix of it.
+    """Lets the planned run resume from a run with a smaller budget, unless it has a checkpoint of its own.
 
-    Reports where the run resumes, or why it trains from the start.
+    A shorter run qualifies if its steps are exactly the first steps of the planned run. The longest such run is used.
+    Logs the step at which the planned run resumes, or why it trains from the start.
     """
     is_started = Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists()
     if is_started or not is_main_process(planned.hardware):
@@ -102,7 +103,7 @@ def _state(run: Run, planned: Plan) -> checkpoint.State | None:
     if run.recipe.context_length != planned.recipe.context_length:
         log.info(f"{run.id} differs in its budget alone, but it has not kept its parent's context length")
         return None
-    # The budget decides whether a run is worth compiling, so the two may differ in that.
+    # The budget decides whether a run is worth compiling, so one of the two runs may be compiled and the other not.
     hardware = replace(planned.hardware, compiled=run.info["hardware"]["compiled"])
     state = checkpoint.read_if_usable(writer, hardware)
     if not state:

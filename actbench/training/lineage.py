@@ -25,9 +25,10 @@ def origin_of(run: Run) -> dict[str, Any]:
 
 
 def sequences_read(recipe: Recipe, data: Mapping[str, Any], runs: Path) -> int:
-    """Returns how far the recipe's ancestor runs advanced in its data order; 0 if none of them used that order.
+    """Returns the position in the recipe's data order up to which its ancestor runs have trained.
 
-    `data` describes the recipe's tokenised corpus. The data order depends only on the seed and the number of sequences.
+    The data order is the shuffled order of the training sequences, and depends only on the seed and their number. The
+    result is 0 if no ancestor used the same order. `data` describes the recipe's tokenised corpus.
     """
     parent = parent_of(recipe, runs)
     if parent is None:
@@ -48,7 +49,10 @@ def first_sequence(recipe: Recipe) -> int:
 
 
 def _training_sizes(data: Mapping[str, Any]) -> set[tuple[int | None, int]]:
-    """The number of training tokens of a corpus, or of each part of a mixture. A part's index seeds its order."""
+    """Returns (index, number of training tokens) for each part of a mixture. A single corpus has the index None.
+
+    The index is included because it seeds the part's data order.
+    """
     if "parts" in data:
         return {(index, part["splits"]["train"]["tokens"]) for index, part in enumerate(data["parts"])}
     if "splits" in data:

@@ -67,14 +67,16 @@ class Loop(ABC):
         self.compiler = CompilerGuard(module, fabric, hardware, self.compile_key)
         module.muon_dtype = muon_dtype(hardware.device, hardware.precision)
         self.optimizer = module.configure_optimizers()
-        # AdamW does not accept sparse gradients, so `forward_backward` makes these dense. Only fine-tuning has any.
+        # Weights with sparse gradients, which occur only in fine-tuning. AdamW does not accept sparse gradients, so
+        # `forward_backward` makes them dense.
         self.sparse_weights = [
             part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse
         ]
         self.step, self.seconds = 0, 0.0  # the seconds count training only, not validation
-        self.start_up = 0.0  # seconds of a process's first step and of steps that compile; not part of the budget
+        # Seconds spent on a process's first step and on steps that compile. They do not count towards the budget.
+        self.start_up = 0.0
         self.validation_due = False
-        self.coefficient_grads: Gradients = {}  # of the activations' coefficients; the due validation records them
+        self.coefficient_grads: Gradients = {}  # gradients of activation coefficients, for the pending validation
 
     @abstractmethod
     def describe(self) -> None:
@@ -90,7 +92,7 @@ class Loop(ABC):
 
     @abstractmethod
     def log(self, grad_norm: Tensor) -> None:
-        """Records the losses since the last call, and the norm of the last gradient before clipping."""
+        """Records the losses since the last call. `grad_norm` is the last step's gradient norm before clipping."""
 
     @abstractmethod
     def validate(self, coefficient_grads: Gradients) -> None:
@@ -236,7 +238,7 @@ class Loop(ABC):
         return self.recipe.total_steps in (None, step) or step % self.recipe.validation.every_steps == 0
 
     def _end_step(self, began: float, stop: Stop, *, is_start_up: bool) -> int:
-        """Adds up the step's time. Returns the number of a signal that any process has received, or 0."""
+        """Adds the step's duration to `seconds`. Returns the signal number if any process received a signal, else 0."""
         if is_start_up and self.compiler.is_compiling and self.fabric.device.type == "cpu":
             use_huge_pages()
         # All processes must agree: their clocks differ, and a signal may reach only one of them.
@@ -247,7 +249,7 @@ class Loop(ABC):
 
     @property
     def hardware(self) -> Hardware:
-        """The current hardware settings. Since the start, compilation may have failed or the splits increased."""
+        """The current hardware settings. They change if compilation fails or micro-batches are split further."""
         hardware = replace(self.compiler.hardware, pieces=self.module.oom_splits)
         return replace(hardware, compiled=False, compile_failed=True) if self.compiler.has_failed else hardware
 
@@ -277,7 +279,7 @@ class Loop(ABC):
 
     @contextlib.contextmanager
     def interruptible(self, stop: Stop) -> Iterator[None]:
-        """Lets a signal interrupt an evaluation before its next batch, saving the state first."""
+        """Lets a signal interrupt an evaluation between batches. A checkpoint is saved before Interrupted is raised."""
 
         def check(*_: Any) -> None:
             if signal := max(self.world.all_gather(stop.number or 0)):
@@ -319,7 +321,7 @@ class Loop(ABC):
         raise Diverged(f"{message}{where}{saved}")
 
     def state(self) -> checkpoint.State:
-        """The state needed to resume, apart from the weights, the optimiser and the unlogged losses."""
+        """The loop's own state for resuming. `save` adds the weights, the optimiser and the losses not yet logged."""
         return {
             "step": self.step,
             "seconds": self.seconds,

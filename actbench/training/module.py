@@ -1,6 +1,6 @@
 """The LightningModule that wraps a model. It defines each part of a training step, in this one place:
 
-    begin_step      sets the learning rates, and unfreezes parameters whose time has come
+    begin_step      sets the learning rates, and unfreezes parameters that are due to start training
     training_step   returns the loss of a micro-batch; the caller accumulates its gradient
     clip            clips the gradients
     take_step       updates the weights
@@ -64,7 +64,7 @@ class RecipeModule(pl.LightningModule):
         self.world = world
         self.losses: list[Tensor] = []
         self.expert_loads: list[Tensor] | None = None  # one per router, averaged over the whole step
-        self.muon_dtype = torch.float32  # of Muon's matrix products; see `muon_dtype` in optimization/muon.py
+        self.muon_dtype = torch.float32  # for Muon's matrix products; see `muon_dtype` in optimization/muon.py
         self.oom_splits = 1  # forward passes per micro-batch; above 1 if a micro-batch does not fit into memory
 
     def setup(self, stage: str) -> None:
@@ -78,7 +78,7 @@ class RecipeModule(pl.LightningModule):
     def begin_step(
         self, optimizer: Optimizer, step: int, progress: float, batch: Batch, autocast: Autocast = nullcontext
     ) -> None:
-        """Prepares the optimiser for a step: unfreezes parameters, sets the learning rates and measures whitening.
+        """Prepares a step: unfreezes parameters, sets the learning rates and estimates any new whitening matrices.
 
         `progress` is the fraction of the budget used so far, and `batch` is the step's first micro-batch.
         """
@@ -129,7 +129,7 @@ class RecipeModule(pl.LightningModule):
         """Measures the experts' load over a step's micro-batches. `first` is the index of the first forward pass.
 
         The load-balancing loss is a product of means over the whole step, so each micro-batch's gradient depends on the
-        load in all micro-batches. Autograd stays enabled, because compiled blocks would otherwise be compiled twice.
+        load in all micro-batches. Autograd stays enabled, because disabling it would trigger a second compilation.
         """
         loads = []
         for forward_index, batch in enumerate(batches, start=first):

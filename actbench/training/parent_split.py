@@ -59,7 +59,7 @@ def _with_fraction_of(run: Run, recipe: Recipe) -> Recipe:
 
 def _has_same_corpus(run: Run, recipe: Recipe, sources: list[dict[str, Any]]) -> bool:
     """Whether the recipe uses the run's corpus with the same settings, even if the files have moved."""
-    # Computing the run's own identity would need its activation's code.
+    # Put the run's corpus into this recipe, since the identity of the run's own recipe needs its activation's code.
     with_its_corpus = recipe.model_copy(update={"corpus": run.recipe.corpus})
     is_read_alike = with_its_corpus.identity().get("corpus") == recipe.identity().get("corpus")
     has_own_split = any(map(held_out_files, sources))
@@ -67,9 +67,10 @@ def _has_same_corpus(run: Run, recipe: Recipe, sources: list[dict[str, Any]]) ->
 
 
 def _with_split_of(run: Run, tokens: TokenData) -> TokenData:
-    """Returns the run's own tokens if `tokens` would validate on its training data and its own would not.
+    """Returns `tokens`, unless the run was trained on their validation split.
 
-    The two splits can differ because, with `max_tokens`, a split depends on the tokenizer.
+    In that case, returns the run's own tokenised corpus, provided that the run was not trained on its validation split
+    too. The two splits can differ because, with `max_tokens`, a split depends on the tokenizer.
     """
     share = _held_out_share(run, tokens)
     if share is None or share <= TOLERATED_SHARE:
@@ -92,8 +93,9 @@ def _share_of_set(run: Run, text: ValidationSet) -> float | None:
 
 
 def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -> None:
-    """Raises BadInput if the run was trained on the validation data, or used this corpus and that cannot be checked.
+    """Raises BadInput if the run was trained on the validation data.
 
+    Also raises BadInput if the run was trained on this corpus (`is_relative`) and the overlap cannot be measured.
     `shares` maps the key of each validation set to the fraction of it that the run was trained on, or None if unknown.
     """
     for key, share in shares.items():

@@ -1,4 +1,7 @@
-"""Plans a pre-training run. Importing this does not import Lightning."""
+"""Plans a pre-training run. Importing this does not import Lightning.
+
+Names that end in "facts" hold metadata in the form of JSON data.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -78,7 +81,7 @@ class Plan:
     validation: Sequences
     sets: dict[str, Sequences] = field(default_factory=dict)  # extra validation sets, by name
     set_facts: dict[str, SetFacts] = field(default_factory=dict)
-    code: dict[str, str] | None = None  # the hashes of the user's activations that went into the name of `folder`
+    code: dict[str, str] | None = None  # hashes of the user's activation code, as used to compute the name of `folder`
 
     def micro_batches(self, step: int) -> list[Batch]:
         """Returns the training batch of a step as `batch.accumulate` micro-batches."""
@@ -92,7 +95,10 @@ class Plan:
         return fixed_batches(sequences, batch_size, self.recipe.validation.sequences)
 
     def mixture(self, steps: int) -> dict[str, PartUse] | None:
-        """Returns how much of each corpus in the mixture `steps` steps use, by index; None without a mixture."""
+        """Returns how much of each corpus in the mixture is used in the first `steps` steps.
+
+        The keys are the indices of the corpora. Returns None if the run does not train on a mixture.
+        """
         order = self.stream.order
         if not isinstance(order, Mixed):
             return None
@@ -131,7 +137,7 @@ class Plan:
 
 
 def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
-    """Tokenises the corpus and works out all else that is known before training. Raises BadInput if it cannot run.
+    """Tokenises the corpus and returns the run's Plan. Raises BadInput if the recipe cannot be trained.
 
     Pass `shares_code=True` if other runs will reuse the compiled code. Compiling then pays off even for a short run.
     """
@@ -184,7 +190,10 @@ def _with_new_batches(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: 
 def _find_folder(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], refusal: BadInput | None
 ) -> Path:
-    """Returns the run's folder, and logs why if it is not the expected one. Raises `refusal` unless the run exists."""
+    """Returns the run's folder. If that is not the expected folder, logs the reason.
+
+    `refusal` is the error, if any, from the checks that apply only to new runs. It is raised unless the run exists.
+    """
     folder = compat.folder_of(recipe, runs, tokens, set_facts)
     if refusal:
         if not (folder / "run.json").exists():
@@ -230,7 +239,7 @@ def _refusal_of_new_run(recipe: Recipe, runs: Path) -> BadInput | None:
 
 
 def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: RunFacts) -> None:
-    """Writes the tokenizer's JSON, the code of the user's activations, and run.json with the recipe and `facts`."""
+    """Writes tokenizer.json, the code of the user's activations, and run.json, which holds the recipe and `facts`."""
     check_copies(recipe)  # `plan` checks this too, but is not called for an imported checkpoint
     for name, source in user_files(recipe).items():
         (writer.folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -262,7 +271,7 @@ def _compiled_if_it_pays(recipe: Recipe, hardware: Hardware, folder: Path, share
 
 def is_long_enough_to_compile(recipes: Sequence[Recipe], device: str) -> bool:
     """Whether compiling once for all these runs saves more time than it takes."""
-    # Each job compiles separately. Two jobs are assumed, because results must not depend on the actual number.
+    # Each parallel job compiles separately. Two jobs are assumed, because results must not depend on --jobs.
     jobs = min(2, len(recipes))
     return sum(_uncompiled_seconds(recipe, device) for recipe in recipes) >= jobs * COMPILING_S
 

@@ -199,12 +199,13 @@ class Pretraining(Loop):
                 "tokens_per_second": speed,
             }
         )
-        # Otherwise keep them, in case the run is resumed with a larger budget.
+        # The last step is logged even between regular intervals. The losses are then not cleared, so that a run that is
+        # resumed with a larger budget includes them in its next mean.
         if self.step % self.recipe.logging.every_steps == 0:
             self.module.losses.clear()
 
     def validate(self, coefficient_grads: Gradients) -> None:
-        """Records the validation losses, and statistics of the experts, the coefficients and the weights.
+        """Records the validation losses, the experts' routing statistics, the coefficients and the weights' ranks.
 
         Raises Diverged if the held-out loss is not finite. A non-finite loss on an extra validation set is recorded as
         null.
@@ -239,7 +240,10 @@ class Pretraining(Loop):
         self._record_ranks()
 
     def tokens_per_second(self) -> float:
-        """Returns the throughput since the first logged step, excluding compilation; until then, since the start."""
+        """Returns the throughput since the first logged step, excluding compilation.
+
+        Until a step has followed the first logged step, returns the throughput since the start of training.
+        """
         steps, seconds = self.step, self.seconds
         if self._first_log is not None:
             first_step, first_seconds = self._first_log

@@ -43,7 +43,7 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
 
 def activation_inputs(model: Bert | Gpt, planned: Plan) -> dict[str, Tensor]:
     """Returns a sample of each activation's inputs on validation data."""
-    per_process = planned.stream.batch_size // planned.hardware.processes  # more may not fit a device
+    per_process = planned.stream.batch_size // planned.hardware.processes  # a larger batch may not fit a device
     batch = next(fixed_batches(planned.validation, per_process, limit=16))
     return sample_inputs(model, batch, planned.hardware.autocast())
 
@@ -108,9 +108,10 @@ def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_mem
 def unigram_loss(planned: Plan) -> float:
     """The validation loss of a unigram model of the training tokens, in nats per token.
 
-    A model with a higher loss has learnt nothing from context. The corpora of a mixture count by their weights.
+    A model with a higher loss has learnt nothing from context. In a mixture, each corpus's token frequencies are
+    scaled by its mixture weight.
     """
-    if planned.recipe.corpus.source == "recall":  # only values are scored, and all are equally likely
+    if planned.recipe.corpus.source == "recall":  # only the key-value pairs' values are scored; all are equally likely
         return math.log(planned.vocab_size / 2)
     tokens = planned.tokens
     frequencies = np.zeros(planned.vocab_size)
@@ -124,7 +125,7 @@ def unigram_loss(planned: Plan) -> float:
 
 
 def _counted_blocks(text: Packed) -> Iterator[Packed]:
-    """Yields all tokens in blocks; of large token files, an evenly spaced sample."""
+    """Yields all tokens in blocks. For large token files, yields only an evenly spaced sample of blocks."""
     size = stride = COUNTED_AT_ONCE
     if isinstance(text, FileTokens) and len(text) > SAMPLE_BLOCKS * SAMPLE_BLOCK:
         size = SAMPLE_BLOCK

@@ -2,7 +2,7 @@
 
 A study may name its activations in a recipe, in any axis, or in separate experiments, so there is no single axis to
 extend. Instead, each run of the baseline is repeated with the new activation, which thus gets the same seeds, grid and
-downstream jobs.
+downstream jobs. A *variant* is an activation together with the optimiser settings for its coefficients.
 """
 
 from collections.abc import Iterator, Sequence
@@ -31,9 +31,10 @@ class ListedRun(NamedTuple):
 
 
 def add_activation(text: str, study: Study, runs: Sequence[ListedRun]) -> tuple[Study, list[Job]]:
-    """Returns the study with the comparisons of an activation, such as "mine.py:x_gelu", and that activation's jobs.
+    """Adds the activation `text`, such as "mine.py:x_gelu", to the study.
 
-    Raises BadInput if the study's models cannot be built with it.
+    Returns the study with the activation's comparisons added, and the jobs that train the activation. Raises BadInput
+    if the study's models cannot be built with the activation.
     """
     place = f"--add {text}"
     runs = [run for run in runs if run.recipe.model.has_feed_forward]
@@ -77,7 +78,10 @@ def _repeated_with(text: str, place: str, runs: Sequence[ListedRun], baseline: s
 
 
 def _baseline_runs(runs: Sequence[ListedRun], baseline: str) -> list[ListedRun]:
-    """Returns the runs of the first variant with the baseline's label or, failing that, the baseline's activation."""
+    """Returns the runs of the first variant that has the baseline's label.
+
+    If no variant has that label, the first variant with the baseline's activation is used.
+    """
     labelled = [run for run in runs if label_of(run.recipe) == as_label(baseline)]
     candidates = labelled or [run for run in runs if _name(label_of(run.recipe)) == _name(baseline)]
     by_variant = grouped(candidates, lambda run: _variant(run.recipe))
@@ -126,7 +130,7 @@ def _have_same_function(first: Recipe, second: Recipe) -> bool:
 
 
 def _variant(recipe: Recipe) -> str:
-    """Returns a key that distinguishes a model's activations, and different ways to train their coefficients."""
+    """Returns a key for the recipe's variant: its activation's label and the coefficients' optimiser settings."""
     return f"{label_of(recipe)} {recipe.optimizer.activation} {recipe.optimizer.activation_overrides}"
 
 

@@ -1,4 +1,8 @@
-"""Applies the command line's `--set` and `--data` to a study. added.py handles `--add`."""
+"""Applies the command line's `--set` and `--data` to a study. added.py handles `--add`.
+
+A *follow-up* is a downstream job: the fine-tuning, evaluation or analysis of a pre-trained model. A *transfer test*
+evaluates a fine-tuned model on another dataset.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -64,9 +68,12 @@ class IgnoredKey(NamedTuple):
 
 
 def ignored_keys(changes: Source, experiment: Experiment, index: int, in_recipes: set[str]) -> Iterator[IgnoredKey]:
-    """Yields each key that the experiment overrides or does not use, or that a later axis drops from its recipes."""
+    """Yields each key from --set or from an axis that has no effect on the experiment.
+
+    The experiment may override the key or not use it, or a later axis may replace the section that contains the key.
+    """
     listed = dict(experiment.values_by_key) | experiment.grid
-    varied: set[str] = set()  # an axis of whole sections varies the keys within them
+    varied: set[str] = set()  # if an axis lists whole sections, the keys inside those sections count as varied
     for name, values in listed.items():
         for value in values:
             change = with_name_as_key(override_source(name, value, ""))
@@ -142,10 +149,10 @@ def _no_follow_up(name: str, place: str, known: Collection[str]) -> BadInput:
 
 
 def _set_data(paths: Mapping[str, str], study: Source) -> None:
-    """Sets the data paths of the study's downstream jobs and transfer tests, which `paths` gives by name."""
+    """Sets the data paths of downstream jobs and transfer tests. `paths` maps a job's or test's name to its path."""
     sections = dict(_sections(study.data))
     names = {key: _name(section) for key, section in sections.items()}
-    # Read these before any is changed, because YAML aliases share one section.
+    # Read all corpora before changing any: with YAML aliases, several keys may refer to the same section object.
     corpora = {key: section.get("corpus") for key, section in sections.items()}
     for name, path in paths.items():
         keys = [key for key in names if names[key] == name]

@@ -13,7 +13,8 @@ from actbench.study.schema import Study
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
 
-# The key and value of the downstream job that produces each measure. "score" is absent, because every task has one.
+# For each measure, the downstream job that produces it, as its key and value in the study file. "score" is not listed,
+# because every task produces a score.
 MEASURED_BY: dict[Quantity, tuple[str, str]] = {
     "loss": ("eval", "perplexity"),
     "bits_per_byte": ("eval", "zero-shot"),
@@ -27,7 +28,7 @@ MEASURED_BY: dict[Quantity, tuple[str, str]] = {
 
 class _PlannedTask(NamedTuple):
     name: str
-    kind: str | None  # the name by which a claim refers to the mean that includes this task
+    kind: str | None  # the task's suite, such as "glue"; a claim uses this name for the mean over the suite's tasks
     train_size: int | str | None
 
 
@@ -68,7 +69,7 @@ def _measure_problems(claim: Claim, key: str, study: Study, recipes: Sequence[Se
 
 
 def _unknown_task(claim: Claim, key: str, tasks: set[_PlannedTask]) -> Problems:
-    """Finds a task, a mean or a number of examples that the study does not have."""
+    """Yields a problem if the study lacks the claim's task, mean over tasks, or number of training examples."""
     claimed = [task for task in tasks if claim.task and claim.task in (task.name, task.kind)]
     of_size = {task.name for task in claimed if claim.train_size in (None, task.train_size)}
     if claim.task is not None and not claimed:

@@ -16,8 +16,9 @@ from actbench.training.hf.import_model import PREFIX, checkpoint_recipe
 class Job:
     """One pre-training run of a study, with its downstream jobs.
 
-    `places` holds each downstream job's (location, key) in the study file. `recipe` is the first point of the
-    experiment's grid, and `points` are the other points. The remaining fields are the grid's options.
+    `places` holds each downstream job's (location, key) in the study file. `recipe` is the recipe at the first point
+    of the experiment's grid search, and `points` are the recipes at the other points. The remaining fields are the
+    grid's options.
     """
 
     recipe: Recipe
@@ -29,7 +30,11 @@ class Job:
     extrapolate_grid: bool = False
 
     def for_several_pairs(self) -> "Job":
-        """Adapts the job to a study with several pre-training seeds. Raises BadInput if pairs could share a subset."""
+        """Adapts the job to a study with several pre-training seeds, and thus several pairs of runs to compare.
+
+        Unless `draws` is set, each pair is fine-tuned on its own random subsets of the training examples. Raises
+        BadInput if the fine-tuning seeds could give two pairs the same subset.
+        """
         follow_ups = []
         for follow_up, (place, key) in zip(self.follow_ups, self.places, strict=True):
             if isinstance(follow_up, FinetuneFollowUp):
@@ -43,19 +48,22 @@ class Job:
 
 @dataclass(frozen=True)
 class Draft:
-    """One combination of an experiment's axes before validation: the recipe's source for each point of the grid."""
+    """One combination of values from an experiment's axes, before validation.
+
+    `points` holds the unvalidated recipe for each point of the grid.
+    """
 
     experiment: Experiment
     places: tuple[tuple[str, str], ...]
     points: list[Source]
 
     def with_key(self, key: str, value: object, place: str) -> "Draft":
-        """The draft with a value merged over each of its recipes. Errors in that value name `place`."""
+        """Returns the draft with `value` merged into `key` in each recipe. `place` locates the value in errors."""
         change = override_source(key, value, place)
         return replace(self, points=[merge(point, change) for point in self.points])
 
     def resolve(self) -> Job:
-        """Validates the recipes and returns their Job. Raises BadInput with all problems of the first invalid one."""
+        """Validates the recipes and returns their Job. Raises BadInput for the first invalid recipe's problems."""
         experiment = self.experiment
         resolve = checkpoint_recipe if experiment.recipe.startswith(PREFIX) else recipe_from
         first, *others = map(resolve, self.points)

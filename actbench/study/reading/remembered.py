@@ -17,7 +17,7 @@ from actbench.study.reading.snapshot import KEPT_CODE, TYPED_CODE
 
 
 def remember(changes: Changes, file: Path, folder: Path) -> None:
-    """Saves the options that the study `file` runs with in the study's `folder`."""
+    """Saves `changes`, the command-line options for the study `file`, in the study's `folder`."""
     if changes == Changes():
         (folder / options_name(file)).unlink(missing_ok=True)
     else:
@@ -55,7 +55,7 @@ def with_remembered(
 
 
 def _seen_from_here(last: Changes, last_folder: Path | None, study_folder: Path) -> Changes:
-    """The options with their paths relative to this working directory."""
+    """Returns the last run's options, with their relative paths rewritten for the current working directory."""
 
     def moved(path: str, start: Path | None) -> str:
         is_unchanged = start is None or start == Path.cwd() or Path(path).is_absolute()

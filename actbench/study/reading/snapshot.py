@@ -24,8 +24,8 @@ TYPED_CODE = re.compile(r"^.*?\.py:\w+")
 class Snapshot:
     """The YAML data of a study and of each experiment's recipe, with `extends`, --set and --data resolved.
 
-    A published model has an empty recipe. `code` maps each of the user's activations, as typed, to the name of the
-    runs' copy of it.
+    A published model has an empty recipe. Each run stores a copy of the code of a user's activation. `code` maps the
+    activation's name as the user typed it, such as "mine.py:x_gelu", to the name that refers to that copy.
     """
 
     study: dict[str, Any]
@@ -66,7 +66,7 @@ def snapshot_of(
 
 
 def with_code_renamed(data: Any, names: Mapping[str, str]) -> Any:
-    """Returns the JSON data with each activation from a file renamed according to `names`. Options are kept."""
+    """Renames each "file.py:name" activation in the JSON data according to `names`, and keeps its options."""
     return _with_strings(data, lambda text: TYPED_CODE.sub(lambda match: names.get(match[0], match[0]), text))
 
 
@@ -91,5 +91,5 @@ def _with_strings(data: Any, change: Callable[[str], str]) -> Any:
 
 
 def as_json_data(data: Any) -> Any:
-    """A copy of YAML data, without its aliases and dates."""
+    """Returns a copy of YAML data, with aliases expanded and dates converted to strings."""
     return json.loads(json.dumps(data, default=str))

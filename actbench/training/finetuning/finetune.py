@@ -1,4 +1,8 @@
-"""Fine-tunes a pre-trained model in many small runs. They run in turn in one process, and share data and weights."""
+"""Fine-tunes a pre-trained model in many small runs. They run in turn in one process, and share data and weights.
+
+A run's *parent* is the pre-trained run that it starts from. Its *selection set* is the validation data on which the
+best epoch is chosen.
+"""
 
 import math
 import shutil
@@ -55,18 +59,20 @@ from actbench.training.runtime.signals import Stop
 # The minimum steps and model width at which compiling pays off.
 COMPILED_STEPS = 500
 COMPILED_WIDTH = 256
-MICRO_BATCH = 2_000_000  # tokens x layers x width of a micro-batch on a CPU; it needs about 200 MB for backward
+# The target size of a micro-batch on a CPU, as tokens x layers x width. It needs about 200 MB for the backward pass.
+MICRO_BATCH = 2_000_000
 
 
 def finetune(plans: Iterable[FinetunePlan], partner: HardwareRecord | None = None) -> Iterator[Run]:
     """Trains the planned runs in order and yields each. Finished runs are skipped, and interrupted runs resume.
 
-    A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither such a run nor one that
-    another process has locked stops the rest. After a signal, saves the current run's state and raises Interrupted.
+    A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Training continues with the
+    next run, as it does if another process has locked a run. After a signal, saves the current run's state and raises
+    Interrupted.
 
     `partner` is the hardware record of a paired run. If it is given, the runs train in that run's precision.
     """
-    parent = None  # of the last run that was compiled
+    parent = None  # the id of the last compiled run's parent
     warn = Warnings()
     for plan in plans:
         if plan.run.manifest is None:
@@ -74,7 +80,7 @@ def finetune(plans: Iterable[FinetunePlan], partner: HardwareRecord | None = Non
             if hardware.compiled and plan.parent.id != parent:
                 parent = plan.parent.id
                 reset_compiler(plan.parent.recipe.model.n_layers)
-            return_freed_memory()  # of the last model, before the next one is read
+            return_freed_memory()  # releases the previous model's memory before the next model is loaded
             warn(plan)
             log.info(f"{plan.run.id}: {_finetune(plan, hardware)}")
         yield plan.run
@@ -181,7 +187,10 @@ class Finetuning(Loop):
         )
 
     def micro_batches(self, step: int) -> list[Batch]:
-        """Splits a step into micro-batches of similar token counts; `weight` makes all examples count equally."""
+        """Splits a step's batch into micro-batches with similar numbers of tokens.
+
+        Each micro-batch has a `weight` that scales its loss, so that all examples count equally.
+        """
         size = self.recipe.batch.sequences
         epoch, place = divmod(step, self.recipe.validation.every_steps)
         examples = longest_first(self.examples, size, self.order(epoch)[place * size : (place + 1) * size])
@@ -241,7 +250,7 @@ class Finetuning(Loop):
 
     @property
     def best_weights(self) -> dict[str, Tensor]:
-        """The best epoch's weights. They are kept on disk, because they would add a quarter to the state in memory."""
+        """The best epoch's weights. They are kept on disk: in memory, they would add 25% to the training state."""
         self.best_file.seek(0)
         if not self.best_epoch:
             return {}
@@ -335,7 +344,10 @@ class Finetuning(Loop):
 
 
 def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:
-    """Returns the mean squared error for regression, else the cross-entropy of the class or of a span's two ends."""
+    """Returns the mean squared error for regression, and the cross-entropy otherwise.
+
+    For question answering, the cross-entropy is averaged over the start and the end of the answer span.
+    """
     if "preceding" in batch:
         continue_dropout(model, *batch["preceding"].tolist())
     outputs = model(batch["tokens"], batch["segments"], batch["attention"]).float()
@@ -347,7 +359,7 @@ def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:
 
 
 def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> Recipe:
-    """The pre-trained run's recipe with the fine-tuning settings applied, validating after each epoch."""
+    """Returns the pre-trained run's recipe with the fine-tuning settings applied. It validates after each epoch."""
     settings = plan.settings
     steps_per_epoch = math.ceil(len(examples) / settings.batch_size)
     activation = schema.ActivationOptimizer(
@@ -368,7 +380,7 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
     batch = schema.BatchSection(sequences=settings.batch_size, length=settings.length)
     changes = {
         "seed": plan.seed,
-        # Skips validation, since `accumulate` need not divide the batch size here.
+        # `model_copy` skips pydantic's checks, since `accumulate` need not divide the batch size here.
         "batch": batch.model_copy(update={"accumulate": _accumulate(plan, examples, hardware)}),
         "budget": schema.BudgetSection(steps=settings.epochs * steps_per_epoch),
         "optimizer": optimizer,

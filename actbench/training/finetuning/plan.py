@@ -1,4 +1,8 @@
-"""Plans one fine-tuning run per task, grid point and seed. Importing this file does not import Lightning."""
+"""Plans one fine-tuning run per task, grid point and seed. Importing this file does not import Lightning.
+
+A run's *parent* is the pre-trained run that it starts from. RAFT is the method of Fang et al. 2023, whose fine-tuning
+protocol is the default.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -37,7 +41,7 @@ TRAIN_FRACTION = 0.75  # as in RAFT's code; the rest is the selection set
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
 # With Adam, a step changes a layer's outputs in proportion to its width, so a GPT's learning rate scales as 1 / width.
 GPT2_LR, GPT2_WIDTH = 1e-4, 768
-HIGHEST_GPT_LR = 1e-3  # of a GPT that was trained from scratch
+HIGHEST_GPT_LR = 1e-3  # caps the default learning rate of a GPT that was trained from scratch
 HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
 NOT_CLIPPED = (
     "gradients are not clipped, as in this model's earlier fine-tuning runs; to clip them, give "
@@ -47,7 +51,7 @@ NOT_CLIPPED = (
 
 @dataclass(frozen=True)
 class FinetunePlan(PlannedRun):
-    """One task, one seed, one pre-trained run."""
+    """The plan to fine-tune one pre-trained run on one task with one seed."""
 
     parent: Run
     data: TaskData
@@ -58,7 +62,11 @@ class FinetunePlan(PlannedRun):
 
     @cached_property
     def folder(self) -> Path:
-        """The run's folder. Finished runs are never rewritten, so asking for unsaved weights gives a second run."""
+        """The run's folder.
+
+        Finished runs are never rewritten. So if `keep_weights` is set and the finished run did not save its weights,
+        this is the folder of a second run.
+        """
         name_without = partial(finetuning_name, self.parent, self.data, self.settings, self.seed)
         folder = finetuning_folder(self.runs, name_without, self.unused_settings)
         if self.settings.keep_weights:
@@ -70,7 +78,10 @@ class FinetunePlan(PlannedRun):
 
     @property
     def unused_settings(self) -> tuple[str, ...]:
-        """The settings left out of the run's name, so that one baseline serves all coefficient learning rates."""
+        """The settings left out of the run's name: those for coefficients, if the run trains no coefficients.
+
+        One baseline run can then be compared with runs at every coefficient learning rate.
+        """
         return () if self.coefficients_learn else COEFFICIENT_SETTINGS
 
     @property
@@ -87,9 +98,11 @@ class FinetunePlan(PlannedRun):
         """The training examples, and the selection set that picks the best epoch.
 
         RAFT's protocol takes both from the official training set, shuffled with a fixed seed and split 75 : 25. With a
-        train_size of N, the run's seed samples N from each part (all of the second, if it has fewer). The official
-        evaluation set is used only for testing. The official protocol trains on the whole training set, or N examples
-        of it, and selects on the evaluation set (the first, if there are several).
+        train_size of N, the run's seed samples N examples from each part, or the whole selection set if that is
+        smaller. The official evaluation set is used only for testing.
+
+        The official protocol trains on the whole training set, or on N examples of it. It picks the best epoch on the
+        task's first evaluation set.
         """
         N = self.settings.train_size
         if self.settings.protocol == "official":
@@ -142,9 +155,10 @@ def plan_finetuning(
 
 
 def _default_lr(parent: Run) -> float | None:
-    """Returns the parent recipe's fine-tuning learning rate, or for a GPT without one a value based on its width.
+    """Returns the fine-tuning learning rate that the parent's recipe sets.
 
-    None means that the default of the settings applies.
+    If the recipe sets none, a GPT gets a learning rate based on its width. For a BERT the result is then None, and the
+    default in the fine-tuning settings applies.
     """
     recipe = parent.recipe
     if recipe.finetuning.lr is not None or recipe.model.family == "bert":
@@ -180,7 +194,7 @@ def trains_coefficients(mode: str, model: BertSection | GptSection, *, spans: bo
 
 
 def has_coefficients_for(mode: str, model: BertSection | GptSection, *, spans: bool) -> bool:
-    """Whether the model has the coefficients that a mode trains or freezes; True for other modes."""
+    """Returns False if the mode specifically trains or freezes activation coefficients, and the model has none."""
     return mode not in WITHOUT_COEFFICIENTS or tunable(model, pools=not spans)["activation"] > 0
 
 

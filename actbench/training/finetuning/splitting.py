@@ -9,7 +9,7 @@ from actbench.nn.dropout import Dropout
 
 
 def split_micro_batch(batch: Batch, n_parts: int) -> list[Batch]:
-    """Returns exactly `n_parts` batches of consecutive examples, whose mean loss is the loss of `batch`.
+    """Splits `batch` into exactly `n_parts` parts of consecutive examples. The mean of their losses equals its loss.
 
     Each part has the key `preceding`: the numbers of sequences and of non-padding tokens in the parts before it.
     """
@@ -21,7 +21,7 @@ def split_micro_batch(batch: Batch, n_parts: int) -> list[Batch]:
     for index in range(n_parts):
         start = index * n_examples // n_parts
         end = (index + 1) * n_examples // n_parts
-        # An epoch's last batch may have too few examples. An empty part then repeats one, with a weight of zero.
+        # An epoch's last batch may have too few examples. An empty part then repeats an example, with weight zero.
         rows = slice(start, max(end, start + 1))
         part = {key: value[rows] for key, value in batch.items() if key != "weight"}
         part["weight"] = batch["weight"] * (n_parts * (end - start) / n_examples)

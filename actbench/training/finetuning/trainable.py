@@ -17,7 +17,7 @@ from actbench.nn.gpt import Gpt
 
 
 def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
-    """Freezes all parameters of a new fine-tuning model except its head and the parameters that `mode` trains.
+    """Freezes a new fine-tuning model. Only its head and the parameters that `mode` selects stay trainable.
 
     Returns the number of trainable parameters, excluding the head.
 
@@ -40,10 +40,10 @@ def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
 
 
 def encoder_parts(encoder: Bert | Gpt, *, pools: bool) -> dict[str, list[nn.Parameter]]:
-    """Returns the pre-trained parameters that fine-tuning uses, in model order, as "bias", "activation" and "weight".
+    """Groups the pre-trained parameters that fine-tuning uses under the keys "bias", "activation" and "weight".
 
-    An activation's coefficients never count as biases, whatever their name. The language-model head is left out, and
-    BERT's pooler is included only if `pools` is true.
+    Each group is in the model's order. An activation's coefficients never count as biases, whatever their name. The
+    language-model head is left out, and BERT's pooler is included only if `pools` is true.
     """
     coefficients = activation_parameters(encoder)
     unused = ("head.",) if pools else ("head.", "pooler.")
@@ -62,7 +62,10 @@ def encoder_parts(encoder: Bert | Gpt, *, pools: bool) -> dict[str, list[nn.Para
 
 @functools.lru_cache  # a study calls this for each of its many fine-tunings
 def tunable(model: BertSection | GptSection, *, pools: bool) -> dict[str, int]:
-    """Counts the parameters in each group of `encoder_parts`, without allocating them and with one-row embeddings."""
+    """Counts the parameters in each group of `encoder_parts`, without allocating them.
+
+    The model is built with a vocabulary size and a length of 1, so the count of "weight" omits most of the embeddings.
+    """
     with torch.device("meta"):
         encoder = skeleton(model, vocab_size=1, length=1)
     return {part: _size(parameters) for part, parameters in encoder_parts(encoder, pools=pools).items()}

@@ -17,7 +17,7 @@ Weights = dict[str, Tensor]
 
 @dataclass(frozen=True)
 class ConfigKeys:
-    """A model type's config.json keys for the settings that have no common name in `transformers`."""
+    """The keys in a model type's config.json for settings whose names differ between model types."""
 
     d_ff: str
     activation: str
@@ -147,7 +147,7 @@ def _model_section(config: Any, kind: str) -> dict[str, Any]:
 
 
 def _rope_parameters(config: Any) -> dict[str, Any]:
-    """Returns the RoPE settings in the format of transformers 5. Version 4 keeps them in two keys."""
+    """Returns the RoPE settings in the format of transformers 5. Version 4 splits them over two keys."""
     rope = getattr(config, "rope_scaling", None) or getattr(config, "rope_parameters", None) or {}
     return {"rope_type": rope.get("type", "default"), "rope_theta": getattr(config, "rope_theta", None), **rope}
 
@@ -217,9 +217,9 @@ def write_config(model: Mapping[str, Any], kind: str, vocab_size: int, length: i
 
 @dataclass(frozen=True)
 class WeightNames:
-    """Maps actbench module names to `transformers` names; one actbench module may fuse several.
+    """Maps actbench module names to `transformers` names. One actbench module may fuse several `transformers` modules.
 
-    The names in `in_layer` and `activation` are relative to `layer` followed by the layer's index.
+    The `transformers` names in `in_layer` and `activation` are relative to the prefix "{layer}.{index}".
     """
 
     model: dict[str, str]
@@ -303,7 +303,7 @@ NAMES["roformer"] = replace(
 
 
 def layout_of(model: Mapping[str, Any]) -> str:
-    """The key in NAMES for the `transformers` weight names of a recipe's model section."""
+    """Returns the key in NAMES that applies to a recipe's model section, such as "bert" or "llama"."""
     if "layout" in model:  # a GPT
         return str(model["layout"])
     return "roformer" if model.get("positions") == "rotary" else "bert"
@@ -323,7 +323,7 @@ def from_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
 
 
 def to_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
-    """The weights by their names in `transformers`, without coefficients of activations."""
+    """Renames weights to their `transformers` names. The activations' coefficients are left out."""
     renamed: Weights = {}
     d_model = weights["tokens.weight"].shape[1]
     for module, names in NAMES[layout].modules(n_layers):

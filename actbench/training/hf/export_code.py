@@ -1,6 +1,6 @@
-"""Writes the Python file that gives a `transformers` model the activations that the library lacks.
+"""Writes the Python code of an exported model whose activations are not available in `transformers`.
 
-The file needs PyTorch and `transformers` alone: each activation is traced to a graph of PyTorch's operators.
+The code needs only PyTorch and `transformers`: each activation is traced to a graph of PyTorch's operators.
 """
 
 import json
@@ -139,11 +139,12 @@ def write_code(
     width: int,
     setting: tuple[str, str],
 ) -> tuple[str, dict[str, Tensor]]:
-    """Returns the source of subclasses of `bases` that use each layer's activation, and the trained tensors by key.
+    """Returns the model's source code, and the activations' trained tensors by their state dict keys.
 
-    `bases` maps each Auto class to its model class. A model that is built from the configuration alone is initialised
-    with the values of `untrained`. `setting` is the configuration's key for the activation, and the placeholder value
-    with which the base classes are built. Raises BadInput if an activation cannot be traced.
+    `bases` maps each Auto class to its model class. The code defines a subclass of each model class, which uses each
+    layer's own activation. A model that is built from the configuration alone is initialised with the values of
+    `untrained`. `setting` is a pair: the configuration's key for the activation, and the placeholder value with which
+    the base classes are built. Raises BadInput if an activation cannot be traced.
     """
     functions: dict[str, str] = {}  # names by code
     starts: dict[str, int] = {}  # indices by JSON text
@@ -268,5 +269,6 @@ def _tensors(program: torch.export.ExportedProgram) -> dict[str, Tensor]:
 def _source(program: torch.export.ExportedProgram) -> str:
     """Returns the graph as a Python function that runs on any device."""
     code = program.graph_module.code.strip().replace("device(type='cpu')", "self.device")
-    # Unlike a change through `detach`, one through `.data` allows two forward passes before a backward pass.
+    # Update tensors in place through `.data` instead of `detach`. Only `.data` allows two forward passes before a
+    # backward pass.
     return re.sub(r"torch\.ops\.aten\.detach\.default\(([pb]_\w+)\)", r"\1.data", code)

@@ -66,7 +66,7 @@ SUPPORTED: dict[str, tuple[Any, ...]] = {
 }
 SCALED = (".attention.output.weight", ".attention.output.bias", ".feed_forward.down.weight", ".feed_forward.down.bias")
 MODULE = "modeling_actbench"
-# Stored as the activation's name, so that the load error quotes it.
+# Stored as the activation's name in config.json, so that loading without the exported code fails with this message.
 NEEDS_CODE = "load this model with trust_remote_code=True"
 # The heads that exported code offers besides the language model's.
 DECODER_HEADS = ("ForSequenceClassification", "ForTokenClassification")
@@ -74,10 +74,10 @@ ENCODER_HEADS = (*DECODER_HEADS, "ForQuestionAnswering", "ForMultipleChoice")
 
 
 def export_model(run: Run, folder: Path) -> dict[str, Any]:
-    """Writes a pre-trained model or a fine-tuned classifier into a new folder, and returns facts as JSON data.
+    """Writes a pre-trained model or a fine-tuned classifier into a new folder, and returns metadata as JSON data.
 
-    Raises BadInput for a run without such a model, for one with no `transformers` equivalent, and for a non-empty
-    folder.
+    Raises BadInput if the run has no such model, if the model has no `transformers` equivalent, or if the folder is not
+    empty.
     """
     check_new(folder)
     is_classifier = run.kind == "finetune"
@@ -88,13 +88,13 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     recipe = recipe_of(run)
     section = recipe.model
     kind = model_type(section)
-    # Made before the trained model is loaded, so that the two are never in memory together.
+    # The untrained model is built before the trained model is loaded, so that the two are never in memory together.
     untrained = _layer_activations(skeleton(section, vocab_size=1, length=1))
     whole = load_any(run).eval()
     model = whole if isinstance(whole, Bert | Gpt) else whole.encoder  # without a classifier's head
     tokenizer = tokenizer_of(run)
     length = recipe.finetuning_length
-    if section.rotary:  # RoPE sets no limit; an import shortens a long context only to bound its memory
+    if section.rotary:  # RoPE has no length limit; importing shortened a long context only to save memory
         length = max(length, origin_of(run).get("length", 0))
     tokenizer.model_max_length = min(settings_of(run).length, length) if is_classifier else length
 
@@ -143,9 +143,10 @@ def _set_special_tokens(config: Any, tokenizer: Any, run: Run) -> None:
 
 
 def _tokenizer_settings(tokenizer: Tokenizer) -> dict[str, Any]:
-    """Returns the settings with which a model's own tokenizer class, such as BertTokenizerFast, matches `tokenizer`.
+    """Returns the settings that make a model-specific class, such as BertTokenizerFast, behave like `tokenizer`.
 
-    Such a class overrides these parts of tokenizer.json with its defaults: a cased BERT would lower-case its texts.
+    Without these settings, such a class overrides parts of tokenizer.json with its own defaults. A cased BERT would
+    then lower-case its input.
     """
     settings: dict[str, Any] = {}
     normalizer = tokenizer.normalizer
@@ -174,9 +175,9 @@ def _class_names(section: BertSection | GptSection, config: Any, *, is_classifie
 
 
 def _weights(model: Bert | Gpt, section: BertSection | GptSection) -> dict[str, Tensor]:
-    """Returns the weights by their names in `transformers`, converted so that its model computes the same."""
+    """Returns the weights by their names in `transformers`, converted so that the model's outputs are unchanged."""
     layout = layout_of(vars(section))
-    scale = model.layers[0].residual_scale  # DeepNet's: norm(a x + f(x)) is norm(x + f(x) / a)
+    scale = model.layers[0].residual_scale  # DeepNet's factor a; norm(a x + f(x)) equals norm(x + f(x) / a)
     state = {}
     for name, tensor in model.state_dict().items():
         if name.endswith(SCALED):
@@ -196,7 +197,7 @@ def _unused_prefixes(
     prefixes = ["cls."] if has_untrained_head(run) else ["cls.predictions.decoder."]
     if config.tie_word_embeddings:
         prefixes.append("lm_head.")
-    # Before fine-tuning, only a published checkpoint has a trained pooler. `transformers` supports only tanh in it.
+    # Before fine-tuning, only a published checkpoint has a trained pooler. In `transformers`, it must use tanh.
     is_pooler_untrained = "pooler" in origin_of(run).get("new", ["pooler"])
     if is_pooler_untrained or placement(section).get(POOLER) != POOLER_DEFAULT:
         prefixes.append(f"{config.model_type}.pooler.")
@@ -204,7 +205,7 @@ def _unused_prefixes(
 
 
 def _set_activation(config: Any, section: BertSection | GptSection, *, is_classifier: bool) -> bool:
-    """Names the activation in the configuration. Returns False if no single name of `transformers` fits all layers."""
+    """Sets the activation in `config`. Returns False if no single activation in `transformers` fits all layers."""
     names = {library_activation(spec) for slot, spec in placement(section).items() if slot != POOLER}
     if section.family == "bert" and not is_classifier:
         # config.json sets one activation for both the blocks and the language-model head.
@@ -334,7 +335,10 @@ def library_activation(spec: ActivationSpec) -> str | None:
 
 
 def _interleaved(qkv: Tensor, n_heads: int) -> Tensor:
-    """Reorders queries, keys and values (3 D, ...) for RoFormer, which rotates adjacent pairs, not half-heads."""
+    """Reorders the query and key channels of a fused QKV weight or bias, of shape (3 * d_model, ...), for RoFormer.
+
+    RoFormer rotates pairs of adjacent channels, whereas our models pair the first half of a head with its second half.
+    """
     q_and_k, v = qkv.split([2 * len(qkv) // 3, len(qkv) // 3])
     pairs = q_and_k.unflatten(0, (2 * n_heads, 2, -1)).transpose(1, 2)
     return torch.cat((pairs.flatten(0, 2), v))

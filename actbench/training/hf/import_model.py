@@ -1,6 +1,7 @@
 """Imports a pretrained checkpoint as a finished run, optionally replacing its activation.
 
-The run's recipe records the model and the tokenizer. It has no training corpus and no budget.
+The run's recipe records the model and the tokenizer. It has no training corpus and no budget. Replacing the activation
+is called a *swap*. A *RAF* is a rational activation function, which can be initialised to imitate another function.
 """
 
 import json
@@ -50,11 +51,12 @@ from actbench.training.runtime.hardware import Hardware, choose
 PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
 MAX_LENGTH = 2048  # default sequence length, unless the model has fewer positions
 
-# A RAF's initialisation: within 0.0035 of the GELU it replaces on [-8, 8]. BERT's inputs reach 60, where a rational
-# function without linear tails would be far off. In the gate of a GLU it replaces SiLU.
+# A RAF is initialised to approximate the GELU that it replaces, to within 0.0035 on [-8, 8]. BERT's inputs reach 60,
+# where a rational function without linear tails would be far off. In the gate of a GLU, the RAF approximates SiLU.
 LIKE_GELU = {"init": "gelu", "range": [-8.0, 8.0], "outside": "linear"}
 LIKE_SILU = {**LIKE_GELU, "init": "silu"}
-LIKE_TANH = {"init": "tanh", "range": [-8.0, 8.0]}  # in the pooler: within 0.0003 of it there, 0.008 up to 10
+# In the pooler, the RAF approximates tanh: to within 0.0003 on [-8, 8], and 0.008 on [-10, 10].
+LIKE_TANH = {"init": "tanh", "range": [-8.0, 8.0]}
 
 UNCASED = {  # how the texts of an uncased BERT are normalised
     "type": "BertNormalizer",
@@ -64,12 +66,13 @@ UNCASED = {  # how the texts of an uncased BERT are normalised
     "lowercase": True,
 }
 
-# The keys that a recipe may override, the sections that the checkpoint fixes, and those that only training reads.
+# The checkpoint determines the recipe sections in OF_CHECKPOINT, and only training reads the sections in OF_TRAINING.
+# Within those sections, a recipe may override only the keys in CHANGEABLE.
 CHANGEABLE = {"model": {"activation", "activation_overrides", "dropout", "mask_fraction"}, "batch": {"length"}}
 OF_CHECKPOINT = ("model", "corpus", "tokenizer", "batch", "budget")
 OF_TRAINING = ("optimizer", "schedule", "validation", "checkpoint")
 
-# A swap is measured on a sample of Python's language reference.
+# The effect of a swap on the logits is measured on a sample of Python's language reference.
 DOCUMENTS = 40
 SEQUENCES = 4
 LENGTH = 128
@@ -77,7 +80,7 @@ LENGTH = 128
 
 @dataclass(frozen=True)
 class ImportPlan(PlannedRun):
-    """A checkpoint and the run that it becomes; `original` is its recipe with its own activation."""
+    """The plan to import a checkpoint as a run. `original` is the checkpoint's recipe before any swap."""
 
     recipe: Recipe
     original: Recipe
@@ -127,7 +130,10 @@ def checkpoint_recipe(source: Source) -> Recipe:
 
 
 def with_raf_init(model: Mapping[str, Any]) -> dict[str, Any]:
-    """Adds default RAF initialisations to a raw model section: GELU, or tanh in the pooler and SiLU in a gate."""
+    """Adds a default initialisation to each RAF in an unvalidated model section.
+
+    The RAF approximates tanh in the pooler, SiLU in the gate of a GLU, and GELU elsewhere.
+    """
 
     def initialised(spec: Any) -> Any:
         if not isinstance(spec, dict):
@@ -151,9 +157,10 @@ def _with_default_init(options: dict[str, Any], like: dict[str, Any]) -> dict[st
 
 
 def plan_checkpoint(reference: str, changes: Sequence[str], runs: Path) -> ImportPlan:
-    """Plans to import a folder, or the hub's ID or ID@REVISION, with `changes` ("key=value") to its recipe.
+    """Plans to import a checkpoint, with `changes` ("key=value") applied to its recipe.
 
-    Raises BadInput as `plan_import`, and for a checkpoint that cannot be read.
+    `reference` is a folder, a hub ID, or ID@REVISION. Raises BadInput if the checkpoint cannot be read, and wherever
+    `plan_import` does.
     """
     source = checkpoint_source(open_checkpoint(reference.removeprefix(PREFIX)))
     return plan_import(checkpoint_recipe(apply_overrides(source, changes)), runs)
@@ -162,8 +169,8 @@ def plan_checkpoint(reference: str, changes: Sequence[str], runs: Path) -> Impor
 def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     """Plans to import the checkpoint that a recipe names.
 
-    Raises BadInput if the recipe contradicts the checkpoint, or has settings that would change only the run's identity:
-    a checkpoint is the same model for every seed. Raises it too if the model does not fit this machine's memory.
+    Raises BadInput if the recipe contradicts the checkpoint, or if the model does not fit this machine's memory. Also
+    raises BadInput for a setting that would change the run's name but not its model, such as the seed.
     """
     assert isinstance(recipe.corpus, CheckpointCorpus)
     checkpoint = open_checkpoint(recipe.corpus.checkpoint)
@@ -171,7 +178,7 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
         raise BadInput(problems)
     model = model_size(recipe, checkpoint.architecture.vocab_size)
-    # If so, the original is also built, for comparison.
+    # After a swap, the original model is also built for comparison, which needs one more copy of the weights.
     is_swapped = placement(recipe.model) != placement(original.model)
     check_weights_fit(model["parameters"], checkpoint.reference, COPIES + 1 if is_swapped else COPIES)
     checkpoint.check_is_as_configured()
@@ -185,14 +192,17 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
 
 
 def _usual_normalizer(vocabulary: Path) -> Any:
-    """Returns the normaliser that follows from the tokenizer's file alone, as JSON data."""
+    """Returns, as JSON data, the normaliser that the `vocabulary` file implies if no other file overrides it."""
     if vocabulary.name == "tokenizer.json":
         return read_json(vocabulary).get("normalizer")
     return UNCASED if vocabulary.name == "vocab.txt" else None
 
 
 def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
-    """Yields a problem for each site that is gated in only one of the two recipes, or whose custom block differs."""
+    """Yields a problem for each activation site where the original's weights would not fit the recipe's model.
+
+    This happens if only one of the two recipes is gated there, or if a custom block is added, removed or changed.
+    """
     before = placement(original.model)
     for slot, spec in placement(recipe.model).items():
         if (spec.is_block or before[slot].is_block) and spec != before[slot]:
@@ -313,7 +323,7 @@ def _model(recipe: Recipe, vocab_size: int, weights: Weights) -> tuple[Bert | Gp
 
 
 def _sample(recipe: Recipe, tokenizer: Path) -> Batch:
-    """Some sequences of the built-in corpus, with masks where the model is a BERT."""
+    """Returns a few sequences of the built-in corpus. For a BERT, some of their tokens are masked."""
     length = min(LENGTH, recipe.batch.length)
     tokens = pack_texts(tokenizer, islice(documents(), DOCUMENTS), ends=recipe.model.family == "gpt")
     shorter = recipe.model_copy(update={"batch": recipe.batch.model_copy(update={"length": length})})

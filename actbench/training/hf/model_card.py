@@ -53,7 +53,7 @@ def model_card(run: Run, auto: str, *, trust: bool) -> str:
 
 
 def _public_origin(run: Run) -> dict[str, Any]:
-    """Returns the pretrained model's origin. Its source is kept only if that is a hub ID, not a local path."""
+    """Returns the pretrained model's origin. Its source is included if it is a hub ID, but not if it is a path."""
     origin = origin_of(run)
     if not origin.get("commit"):
         origin.pop("from", None)

@@ -1,4 +1,4 @@
-"""A pretrained checkpoint's files: in a folder, or on the Hugging Face hub, pinned to its revision's commit.
+"""Reads a pretrained checkpoint from a folder or from the Hugging Face hub. A hub revision is pinned to its commit.
 
 `transformers` reads the configuration, the weights and the tokenizer. No code that comes with them is run.
 """
@@ -160,7 +160,7 @@ class Checkpoint:
         return path
 
     def facts(self) -> Origin:
-        """JSON data: the source, the licence in README.md, and the sha256 of every file that is used."""
+        """Returns metadata as JSON data: the source, the licence in README.md, and the sha256 of every file used."""
         readme = self.folder / "README.md"
         licence = LICENCE.match(readme.read_text("utf-8-sig", errors="replace")) if readme.is_file() else None
         used = [self.folder / "config.json", *self.weights, self.vocabulary]
@@ -175,10 +175,11 @@ class Checkpoint:
         }
 
     def tokenizer(self) -> Tokenizer:
-        """Returns the tokenizer as `transformers` loads it, without truncation or padding. A GPT's has special tokens.
+        """Returns the tokenizer as `transformers` loads it, without truncation or padding.
 
-        Raises BadInput when it cannot be read or does not fit the model. If the files do not specify casing, a BERT
-        tokenizer lower-cases text only if its vocabulary has no capitals.
+        A GPT's tokenizer also gets the special tokens that the checkpoint's files declare. If the files do not specify
+        casing, a BERT tokenizer lower-cases text only if its vocabulary has no capitals. Raises BadInput if the
+        tokenizer cannot be read or does not fit the model.
         """
         transformers = import_transformers()
         path = self.vocabulary
@@ -214,7 +215,7 @@ class Checkpoint:
         return tokenizer
 
     def _check_tokenizer_class(self, settings: dict[str, Any], class_in_config: str | None) -> None:
-        """Raises BadInput for a tokenizer that `transformers` lacks, and would replace by another one."""
+        """Raises BadInput if `transformers` lacks the tokenizer's class. The library would substitute another class."""
         if "AutoTokenizer" in settings.get("auto_map", ()) or isinstance(settings.get("auto_map"), list):
             where = f"{self.reference}/tokenizer_config.json"
             raise BadInput(Problem("a tokenizer with custom code is not supported", where, "auto_map"))
@@ -306,13 +307,14 @@ class Checkpoint:
                 skeleton = build(config)
         except Exception as error:  # the library's or torch's, for settings that do not fit together
             raise BadInput(Problem(first_line(error), f"{self.reference}/config.json")) from None
-        skeleton.tie_weights()  # version 5.0 leaves that out on the meta device
+        skeleton.tie_weights()  # transformers 5.0 does not tie weights on the meta device
         return skeleton
 
     def _read(self, expected: Collection[str], prefix: str) -> Weights:
-        """Returns the tensors of all files, by their names in the skeleton. Adds `prefix`, which headless models omit.
+        """Returns the tensors of all weight files, under the names that they have in the model from `_skeleton`.
 
-        `from_pretrained` would rename and tie them differently in versions 4 and 5 of the library.
+        A model saved without its head omits `prefix` from its names, so the prefix is added. `from_pretrained` is not
+        used, because versions 4 and 5 of the library rename and tie the tensors differently.
         """
         renamings = AS_BERT.get(self.architecture.model_type, {}) | OLD_NORMS
         weights = {}
@@ -367,9 +369,9 @@ def _reading(file: Path) -> Iterator[None]:
 
 @contextmanager
 def _clean_copies(files: Iterable[Path]) -> Iterator[Path]:
-    """Yields a temporary folder with the files that exist, in the form that `transformers` needs.
+    """Yields a temporary folder with copies of `files` that `transformers` can read. Missing files are skipped.
 
-    They are rewritten in UTF-8 without a byte-order mark and trailing empty lines.
+    The copies are in UTF-8, with no byte-order mark and no trailing empty lines.
     """
     with TemporaryDirectory() as name:
         for file in filter(Path.is_file, files):
@@ -379,10 +381,10 @@ def _clean_copies(files: Iterable[Path]) -> Iterator[Path]:
 
 
 def open_checkpoint(reference: str) -> Checkpoint:
-    """The checkpoint in a folder, or the hub's ID or ID@REVISION; its files are downloaded once.
+    """Opens the checkpoint that `reference` names: a folder, a hub ID, or ID@REVISION. Hub files are downloaded once.
 
-    Raises BadInput when there is none, when the hub cannot be reached, and, before any weights are downloaded, when
-    the model is not supported or too large for this machine's memory.
+    Raises BadInput if the checkpoint does not exist or the hub cannot be reached. Also raises BadInput, before any
+    weights are downloaded, if the model is not supported or is too large for this machine's memory.
     """
     folder = user_path(reference)
     if folder.is_dir():

@@ -1,6 +1,7 @@
 """Finds the layers, weight matrices and activations of a user's own model, for the recipe's `optimizer` settings.
 
-A layer is an element of a ModuleList or a Sequential that contains at least two weight matrices.
+A module counts as a layer if it contains at least two weight matrices and is an element of a ModuleList or a
+Sequential. A *slot* is an activation's site in the model, such as "layers.0" or "pooler".
 """
 
 from collections.abc import Iterator

@@ -41,7 +41,7 @@ def measure_whitening(
 ) -> None:
     """Estimates the whitening matrix of each whitened parameter group that becomes trainable in this step.
 
-    `batch` is the step's first micro-batch. All processes get the same result, which does not depend on their number.
+    `batch` is the step's first micro-batch. All processes get the same result, however many processes there are.
     Raises BadInput if coefficients cannot be whitened.
     """
     starting = [group for group in optimizer.param_groups if step == (group["unfreeze_after"] or 0)]

@@ -25,14 +25,15 @@ from actbench.training.optimization.any_model import is_users_model, layer_matri
 MUON = "muon"  # the name of the group of parameters that Muon trains
 ITERATIONS, COEFFICIENTS = 5, (3.4445, -4.7750, 2.0315)  # of the Newton-Schulz iteration, as Jordan et al. tuned them
 ADAMW_RMS = 0.2  # the typical root mean square of AdamW's update
-# Small matrices of the same shape are orthogonalized as a batch, because a call's overhead is as large as its work.
+# Small matrices of the same shape are orthogonalized as a batch, because for one such matrix a call's overhead is as
+# large as the computation.
 MAX_STACK = 1 << 18  # elements
 # A dead unit's momentum decays into the denormal numbers and stays there. They make a CPU's matrix products many times
 # slower, so momentum below this size is set to zero. It is far too small to move a weight.
 NEGLIGIBLE = 1e-25
 
-# Views of the matrices in each parameter. A user's block may fuse the gate and up projections, and each needs its own
-# update.
+# Maps a parameter to functions that each return a view of one matrix in it. A user's block may fuse the gate and up
+# projections into one parameter, and each projection needs its own update.
 Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
 
 
@@ -49,9 +50,9 @@ class AdamWWithMuon(torch.optim.AdamW):
         **adamw: Any,
     ):
         super().__init__(params, **adamw)
-        self.momentum = momentum  # not in the parameter group, where loading a checkpoint that lacks it would drop it
+        self.momentum = momentum  # not in the parameter group, which a checkpoint without this key would overwrite
         self.views = views or {}
-        self.dtype = dtype  # in which the updates are orthogonalized
+        self.dtype = dtype  # the precision in which the updates are orthogonalized
 
     def step(self, closure: Callable[[], Any] | None = None) -> Any:
         """Takes one step. Muon clears the gradients of its parameters, so AdamW skips them."""
@@ -85,7 +86,7 @@ class AdamWWithMuon(torch.optim.AdamW):
     def _with_momentum(self, weight: Tensor, gradient: Tensor) -> Tensor:
         """Adds the gradient to the weight's momentum, and returns Nesterov's update."""
         state = self.state[weight]
-        if not state:  # AdamW loads no state without a `step`
+        if not state:  # `step` is included because AdamW cannot load a state without it
             state.update(step=torch.zeros(()), momentum=torch.zeros_like(weight))
         state["momentum"] = F.hardshrink(state["momentum"].lerp_(gradient, 1 - self.momentum), NEGLIGIBLE)
         return gradient.lerp(state["momentum"], self.momentum)
@@ -115,7 +116,10 @@ def _wide(matrices: Tensor) -> Tensor:
 
 
 def block_matrices(model: nn.Module) -> Views:
-    """The weights of attention and of the feed-forward blocks or experts, without routers, biases and norms."""
+    """Returns the weight matrices that Muon trains: those in attention, feed-forward blocks and experts.
+
+    Routers, biases and norms are left out.
+    """
     if is_users_model(model):
         return {matrix: [_whole] for matrix in layer_matrices(model)}
     layers: list[Any] = []

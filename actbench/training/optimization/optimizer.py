@@ -18,11 +18,14 @@ from actbench.training.optimization.muon import MUON, AdamWWithMuon, block_matri
 def make_optimizer(
     model: nn.Module, section: OptimizerSection, muon_dtype: torch.dtype = torch.float32
 ) -> torch.optim.AdamW:
-    """Returns fused AdamW with groups for matrices (with weight decay), vectors (without) and coefficients.
+    """Returns fused AdamW with parameter groups for matrices, vectors and activation coefficients.
 
-    Activation coefficients with equal settings share a group, which is named "activation" or after its layers. Frozen
-    coefficients are in no group. If `section` selects Muon, the blocks' weight matrices form their own group. So do the
-    whitened coefficients of each activation site ("slot"); `measure_whitening` adds their whitening matrix.
+    Matrices have weight decay, and vectors do not. If `section` selects Muon, the blocks' weight matrices form their
+    own group.
+
+    Coefficients with equal settings share a group, which is named "activation" or after its layers. Frozen coefficients
+    are in no group. Whitened (preconditioned) coefficients have one group per activation site ("slot"), to which
+    `measure_whitening` adds the whitening matrix.
 
     Each group has the extra keys "peak_lr" (its peak learning rate), "schedule", and "unfreeze_after" (the number of
     steps for which `unfreeze` keeps it frozen).
@@ -46,7 +49,10 @@ def make_optimizer(
 
 
 def plain_adamw(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
-    """Returns AdamW with only the matrix and vector groups, as in checkpoints that 0.5.0 saved of a user's model."""
+    """Returns AdamW with only the matrix and vector groups.
+
+    A checkpoint of a user's model has these groups if actbench 0.5.0 saved it.
+    """
     trained = [p for p in model.parameters() if p.requires_grad]
     groups = [
         _group("matrices", [p for p in trained if p.ndim >= 2], section.lr, section.weight_decay),
@@ -131,7 +137,7 @@ def set_learning_rates(optimizer: torch.optim.Optimizer, section: ScheduleSectio
 
 
 def set_eps(optimizer: torch.optim.Optimizer, section: OptimizerSection, step: int) -> None:
-    """Makes torch's AdamW add eps before the bias correction in the step with this index, if the section asks for it.
+    """If `section` asks for it, rescales eps for this step so that AdamW in effect adds it before the bias correction.
 
     torch divides by sqrt(v / c) + eps, where c = 1 - beta2^t. Adding eps before the correction means dividing by
     (sqrt(v) + eps) / sqrt(c), which is torch's formula with eps replaced by eps / sqrt(c).

@@ -1,7 +1,7 @@
 """Falls back to eager mode if torch.compile fails or gives wrong gradients.
 
 Compiling can fail in any pass, and compiled code can give a wrong gradient without any error. In both cases the step is
-computed again without the compiler, and so are all later ones.
+computed again in eager mode, and all later steps stay in eager mode.
 """
 
 import gc
@@ -23,7 +23,7 @@ Passes = Callable[[], object]  # forward and backward passes, which leave their 
 
 
 class CompilerGuard:
-    """Runs the forward and backward passes, compiled if `hardware` says so and for as long as compiling works.
+    """Runs the forward and backward passes. If `hardware` enables compilation, they are compiled until that fails.
 
     `key` is the setting that turns compilation on, as error messages name it.
     """
@@ -93,7 +93,7 @@ class CompilerGuard:
         reference = take_reference(model, passes, self.fabric.device)
         self._forget_passes(n_losses)
         restore_model()
-        if self.hardware.device == "cuda":  # the run's peak is that of its compiled steps
+        if self.hardware.device == "cuda":  # the run's peak memory should not include the eager pass
             torch.cuda.reset_peak_memory_stats()
 
         self.run(passes)

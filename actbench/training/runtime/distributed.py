@@ -1,8 +1,8 @@
 """Distributed training: connects the processes of one run, and replicates or shards the model across them.
 
-All processes run the same code, but only the first writes the run's folder. With DDP each process has the whole model,
-with FSDP2 a shard of every tensor. FSDP gathers a block's weights before the block runs, so activations see whole rows;
-their coefficients are never sharded.
+All processes run the same code, but only the first writes the run's folder. With DDP, each process has the whole model.
+With FSDP2, each process has a shard of every tensor. FSDP gathers a block's weights before the block runs, so an
+activation function sees all of a token's features. An activation's coefficients are never sharded.
 """
 
 import contextlib
@@ -69,7 +69,7 @@ class World:
     def on_rank_zero(self, work: Callable[[], T]) -> T:
         """Calls `work` in the first process alone and returns its result in all.
 
-        If it raises, the others exit silently with the same code.
+        If `work` raises, the other processes exit silently with the same exit code.
         """
         result = None
         if self.is_rank_zero:
@@ -96,8 +96,8 @@ class World:
 def launch_variables(hardware: Hardware) -> dict[str, str]:
     """Returns torchrun's environment variables for this process, whether torchrun, srun or actbench started it.
 
-    Empty if no launcher has started the run's other processes, as in the shell of `srun --ntasks=4 --pty bash`. A run
-    of one process trains alone in any of srun's tasks.
+    The result is empty if no launcher has started the run's other processes, as in the shell of
+    `srun --ntasks=4 --pty bash`. Under srun, it is also empty for a single-process run: each task then trains alone.
     """
     env = os.environ
     if "LOCAL_WORLD_SIZE" in env:
@@ -107,7 +107,7 @@ def launch_variables(hardware: Hardware) -> dict[str, str]:
         return {}
     per_node = re.fullmatch(r"(\d+)(\(x\d+\))?", env["SLURM_STEP_TASKS_PER_NODE"])
     variables = {
-        "LOCAL_WORLD_SIZE": per_node[1] if per_node else "0",  # 0: nodes differ
+        "LOCAL_WORLD_SIZE": per_node[1] if per_node else "0",  # 0 if the nodes have different numbers of tasks
         "WORLD_SIZE": str(tasks),
         "GROUP_RANK": env["SLURM_NODEID"],
         "LOCAL_RANK": env["SLURM_LOCALID"],
@@ -184,7 +184,8 @@ def _strategy(recipe: Recipe, hardware: Hardware) -> Strategy:
 def _shard(module: nn.Module, mesh: Any) -> nn.Module:
     """Shards a RecipeModule's model block by block, but not the coefficients of its activations.
 
-    The model is on the CPU. FSDP moves each block to the device as it shards it, so that only one is whole there.
+    The model is on the CPU. FSDP moves each block to the device just before sharding it, so the device never holds more
+    than one unsharded block.
     """
     model: Any = module.model
     for activation in activation_slots(model).values():
@@ -208,7 +209,7 @@ def abandon_sharded_passes(model: Any) -> bool:
 
 
 def average_unsharded_gradients(model: nn.Module, world: World) -> None:
-    """FSDP averages the gradients of sharded parameters over the processes; this averages those of the others."""
+    """Averages the gradients of unsharded parameters over the processes. FSDP averages only sharded gradients."""
     world.average([p.grad for p in model.parameters() if p.grad is not None and not isinstance(p.grad, DTensor)])
 
 
@@ -232,7 +233,7 @@ def clip_gradients(parameters: list[nn.Parameter], limit: float) -> Tensor:
 def gather(value: Any, keep: bool) -> Any:
     """Gathers every sharded tensor in nested dicts and lists onto the CPU. Every process must call it.
 
-    A process that does not `keep` the tensors gets None for each, which saves its memory.
+    With `keep=False`, each tensor is replaced by None, which saves memory in this process.
     """
     if isinstance(value, Tensor):
         tensor = value.full_tensor() if isinstance(value, DTensor) else value.detach()
@@ -245,7 +246,7 @@ def gather(value: Any, keep: bool) -> Any:
 
 
 def shard_like(tensor: Tensor, target: Any) -> Tensor:
-    """This process's shard of a tensor, if `target` is sharded and has its shape; else the tensor."""
+    """Returns `tensor` sharded like `target`, or unchanged if `target` is not sharded or has a different shape."""
     if not isinstance(target, DTensor) or tensor.shape != target.shape:
         return tensor
     return distribute_tensor(

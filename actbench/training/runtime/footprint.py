@@ -21,8 +21,8 @@ BUCKET_BYTES = 4  # DDP copies the gradients into buckets, in which it averages 
 GATHERED_BLOCKS = 2  # FSDP holds the current block and the next one unsharded
 STORED_BYTES = 16  # per parameter on disk: the final weight, and the checkpoint's weight and two moments
 LOGIT_BYTES = 12  # the loss processes the logits in chunks, and stores at most three fp32 copies of a chunk
-# For each attention score: a block saves its probability for the backward pass, and with dropout a mask and a copy.
-# Temporarily, it also holds the score before softmax, and the integer hashes from which the dropout mask is derived.
+# Bytes per attention score. A block saves the probability for the backward pass. With dropout, it also saves a mask and
+# a copy of the probability. Temporarily, it needs the score before softmax and the integer hashes that give the mask.
 SAVED_SCORE_BYTES, SAVED_DROPOUT_BYTES, TEMPORARY_SCORE_BYTES = 6, 3, 24
 HEADROOM = 1.3  # for an activation that saves more for the backward pass than GELU does
 MACHINE_SHARE = 0.75  # the rest is for the system
@@ -55,7 +55,7 @@ def memory_bytes(recipe: Recipe, precision: str, oom_splits: int = 1, device: st
 
 
 def _bytes_per_parameter(recipe: Recipe) -> float:
-    """Returns the bytes that one process holds per parameter of the whole model."""
+    """Returns one process's memory for the training state in bytes, divided by the whole model's parameter count."""
     hardware = recipe.hardware
     if hardware.processes == 1:
         return PARAMETER_BYTES
@@ -71,7 +71,7 @@ def _kernel_bytes(recipe: Recipe) -> int:
     chunk = chunk_length(d_head)
     numbers = 2 * min(length, chunk + EXACT_KEYS)  # the scores and weights that are materialised
     if length > chunk:
-        numbers += 2 * d_head**2  # the features of its query and its key
+        numbers += 2 * d_head**2  # the feature maps of the token's query and key
     return 4 * model.n_heads * numbers
 
 
@@ -90,7 +90,7 @@ def host_bytes(recipe: Recipe) -> int:
 
 
 def device_bytes(device: str) -> int:
-    """Returns the GPU's total memory, or a fixed share of the machine's.
+    """Returns the total GPU memory for CUDA, and a fixed fraction of the machine's memory for other devices.
 
     Free memory is not used, because it varies, and paired runs could then be split differently.
     """
@@ -100,7 +100,7 @@ def device_bytes(device: str) -> int:
 
 
 def check_weights_fit(n_parameters: int, name: str, copies: int = 1) -> None:
-    """Raises BadInput if that many copies of a model's weights, in fp32, are larger than this machine's memory."""
+    """Raises BadInput if `copies` copies of a model's weights, in fp32, do not fit into this machine's memory."""
     needed, available = copies * WEIGHT_BYTES * n_parameters, machine_bytes()
     if needed > available:
         message = f"its {n_parameters:,} parameters need {_gigabytes(needed)}, and this machine has "
@@ -152,7 +152,10 @@ def possible_oom_splits(recipe: Recipe) -> list[int]:
 
 
 def oom_splits_that_fit(recipe: Recipe, hardware: Hardware) -> int:
-    """Returns the fewest splits per micro-batch that should fit the device, or else the most that are possible."""
+    """Returns the smallest number of splits with which a micro-batch should fit into the device's memory.
+
+    If no number is large enough, returns the largest possible number.
+    """
     *fewer, most = possible_oom_splits(recipe)
     available = device_bytes(hardware.device)
     for oom_splits in fewer:

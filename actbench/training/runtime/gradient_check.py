@@ -1,7 +1,7 @@
-"""Checks the gradient of a compiled step against that of the same step without the compiler.
+"""Checks that a compiled step gives the same gradients as the same step in eager mode.
 
-A compiler can be wrong without any error. torch 2.11 gives no gradient to what comes before an autograd.Function that
-changes its result in place (pytorch/pytorch#180642), and a user's activation may be such a function.
+A compiler can be wrong without any error. In torch 2.11, if an autograd.Function changes its result in place, compiled
+code passes no gradient to anything before it (pytorch/pytorch#180642). A user's activation may be such a function.
 """
 
 import math
@@ -51,7 +51,7 @@ def take_reference(model: nn.Module, passes: Callable[[], object], device: torch
 
 
 def disagreement(model: nn.Module, reference: Reference, precision: str, world: World) -> str | None:
-    """Says how the model's gradients differ from the reference by more than rounding; None if they do not.
+    """Returns a message if the model's gradients differ from the reference by more than rounding, and None otherwise.
 
     Every process must call it, and all get the same answer.
     """
@@ -61,7 +61,7 @@ def disagreement(model: nn.Module, reference: Reference, precision: str, world: 
     if not math.isfinite(total):  # the run diverges, with or without the compiler
         return None
     coefficients = activation_parameters(model)
-    # Backwards, because a wrong gradient spoils those of all earlier layers.
+    # Check the last layer first, because a wrong gradient also corrupts the gradients of all earlier layers.
     rows = list(zip(model.named_parameters(), norms.tolist(), strict=True))
     for (name, parameter), (uncompiled, compiled, difference) in reversed(rows):
         if not math.isfinite(compiled):
@@ -83,7 +83,7 @@ def disagreement(model: nn.Module, reference: Reference, precision: str, world: 
 
 
 def _norms(model: nn.Module, reference: Reference) -> Tensor:
-    """(parameters, 3): the norms of the reference, of the model's gradient, and of their difference."""
+    """Returns three norms per parameter: for the reference gradient, the model's gradient, and their difference."""
     rows = []
     none = torch.zeros(())
     for name, parameter in model.named_parameters():
