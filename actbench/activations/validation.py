@@ -31,9 +31,11 @@ from actbench.errors import BadInput, Problem, nearest
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
-STRICT = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # arbitrary types keep the default
+# An argument of a type that pydantic does not know is allowed, but can only take its default value.
+STRICT = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)
 FOR_ACTBENCH: dict[str, Any] = {BLOCK: (bool, False), AS_RELEASED: (bool, False)}
-# Replaces a default that actbench may override, so that an option set to that default is still recorded.
+# Stands in for a constructor default that actbench may override. An option that the user sets to the constructor's
+# default then differs from this placeholder, and is still recorded.
 NOT_GIVEN = "not given"
 
 

@@ -1,4 +1,4 @@
-"""Whitens the optimiser's steps on an activation's coefficients, so that each changes the function about equally.
+"""Whitens optimiser steps on an activation's coefficients, so that each step changes the function about equally.
 
 Adam takes steps of the same size in every coefficient. But in a trained BERT, a step in RAF's coefficient of x^5
 changes the function 75 times as much as a step in its constant term. So the optimiser works on u instead, where
@@ -31,15 +31,18 @@ MAX_COEFFICIENTS = 32  # per set; PROBES backward passes are too few to estimate
 PROBES = 128  # backward passes, each through a part of the sample
 SAMPLE = 2**20  # the maximum number of input values; enough to include a trained model's rare outliers
 # Limits how much W stretches a direction in which the coefficients' effects cancel. They stop cancelling at a kink, and
-# a RAF fitted to GELU is initialised on two kinks (|b_1| and |b_3| at zero). With a damping of 0.01, a step changed it
-# up to ten times too much.
+# a RAF fitted to GELU is initialised on two kinks (|b_1| and |b_3| at zero). With a damping of 0.01, a step changed
+# that RAF up to ten times too much.
 DAMPING = 0.1
 MIN_EFFECT = 0.1  # the floor of D, for a coefficient that has no effect yet
 
 
 @contextmanager
 def recorded_inputs(activations: Mapping[str, nn.Module]) -> Iterator[dict[str, list[Tensor]]]:
-    """Records each activation's inputs at its first call. Yields a dict from its name to a sample (R, F) per input."""
+    """Records a sample of each activation's inputs during that activation's first call.
+
+    Yields a dict that maps each activation's name to a list with one tensor (R, F) per input.
+    """
     samples: dict[str, list[Tensor]] = {}
 
     def keep(name: str, activation: nn.Module, inputs: tuple[Tensor, ...]) -> None:
@@ -146,7 +149,7 @@ def _joined(tensors: Sequence[Tensor], n_sets: int) -> Tensor:
 
 
 def _multiply(tensors: Sequence[Tensor], matrix: Tensor) -> None:
-    """Multiplies each set of the tensors, as a row of K numbers, by the matrix (K, K), in place."""
+    """Multiplies each set of K coefficients in `tensors`, as a row vector, by the matrix (K, K), in place."""
     n_sets = sum(tensor.numel() for tensor in tensors) // len(matrix)
     product = _joined(tensors, n_sets).float() @ matrix.to(tensors[0].device)
     columns = [tensor.numel() // n_sets for tensor in tensors]

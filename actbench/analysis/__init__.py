@@ -1,7 +1,7 @@
 """Statistical analysis of runs. Every command gets its verdicts from this package, and only renders them.
 
     run folders (from_runs.py) | other trainers' logs (actbench/verdict) | the published results
-        -> observations.py: one value of one run, and what makes a comparison unfair
+        -> observations.py: one metric value per run, and the checks that a comparison is fair
         -> findings.py: `compare` pairs them by seed, tests them, and applies Holm's correction
         -> verdicts.py: the rule that turns a confidence interval into a verdict
 

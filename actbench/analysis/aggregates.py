@@ -1,11 +1,13 @@
 """Aggregate metrics over tasks, following Agarwal et al. 2021, *Deep Reinforcement Learning at the Edge of the
 Statistical Precipice* (arXiv:2108.13264): interquartile mean, probability of improvement, performance profile.
 
-S seeds, T tasks: scores are (S, T), with one row per pre-training seed, already averaged over fine-tuning seeds.
+S seeds, T tasks: scores are (S, T), with one row per pre-training seed, already averaged over fine-tuning seeds. A
+suite is a group of tasks that are averaged together, such as GLUE. A variant is one activation with its settings.
 
-Confidence intervals are bootstrapped over seeds. Each resample is shared by all tasks and both sides, since their
-scores come from the same pre-trained models. Ordinary percentile intervals are too narrow, so expanded ones are used
-(Hesterberg 2015, *What Teachers Should Know About the Bootstrap*). An interval needs at least ENOUGH_PAIRS seeds.
+Confidence intervals are bootstrapped over seeds. Each resample of the seeds is used for all tasks, and for both the
+variant and its baseline, since their scores come from the same pre-trained models. Ordinary percentile intervals are
+too narrow, so expanded ones are used (Hesterberg 2015, *What Teachers Should Know About the Bootstrap*). An interval
+needs at least ENOUGH_PAIRS seeds.
 """
 
 import math
@@ -56,7 +58,7 @@ class Bootstrapped(NamedTuple):
 
 @dataclass(frozen=True)
 class TaskScores:
-    """One variant's scores in percent on a suite, for the seeds at which it and the baseline ran every task."""
+    """One variant's scores on a suite, in percent. A seed counts only if variant and baseline both ran every task."""
 
     model: str
     label: str
@@ -166,7 +168,7 @@ def interquartile_mean(scores: Array) -> Bootstrapped:
 
 
 def interquartile_difference(treatment: Array, baseline: Array) -> Bootstrapped:
-    """Returns treatment's interquartile mean minus that of the baseline over the same seeds and tasks, (S, T) each."""
+    """Returns the treatment's interquartile mean minus the baseline's. Both are (S, T), on the same seeds and tasks."""
     return _estimate(lambda seeds: _iqm(treatment[seeds]) - _iqm(baseline[seeds]), len(treatment))
 
 

@@ -1,6 +1,6 @@
-"""Approximation rates: how the error of one-hidden-layer networks on smooth functions falls with size, per activation.
+"""Fits one-hidden-layer networks to smooth functions, and measures how fast each activation's error falls with size.
 
-The functions are defined on [-1, 1]^D. Parameter counts are matched across activations, as closely as integer
+The target functions are defined on [-1, 1]^D. Parameter counts are matched across activations, as closely as integer
 widths allow. Errors are measured on a finer grid than the training points.
 
 Shapes: S seeds, P parameters of one network, W its width, D dimensions of the input, N points.
@@ -60,7 +60,7 @@ TARGETS = {
 
 @dataclass(frozen=True)
 class Fit:
-    """Networks of one activation and size fitted to one target, with the RMS and maximum error per seed."""
+    """The result of fitting one network per seed to a target function, with each seed's RMS and maximum error."""
 
     target: str
     activation: str
@@ -85,7 +85,7 @@ class FitIdentity(TypedDict):
 
 
 class FitResult(TypedDict):
-    """The keys of a stored fit besides its identity. The errors are in the order of the seeds."""
+    """What a stored fit holds in addition to its `FitIdentity`. The errors are in the order of the seeds."""
 
     width: Integer
     parameters: Integer
@@ -286,10 +286,10 @@ class Network(nn.Module):
 def fit(network: Network, initial: Tensor, x: Tensor, y: Tensor, steps: int = STEPS) -> Tensor:
     """(S, P) initial values -> (S, P) parameters that minimise the mean squared error on x (N, D), y (N,).
 
-    Levenberg and Marquardt's method, each seed with its own damping (Marquardt 1963, *An algorithm for least-squares
-    estimation of nonlinear parameters*): a step that does not lower the error is discarded, and the next one damped
-    more. After every step the parameters in which the network is linear are solved for, as in variable projection
-    (Golub & Pereyra 1973).
+    Uses the Levenberg-Marquardt method, with a separate damping for each seed (Marquardt 1963, *An algorithm for
+    least-squares estimation of nonlinear parameters*): a step that does not lower the error is discarded, and the next
+    step is damped more. After every step, the output weights and bias are set by linear least squares, as in variable
+    projection (Golub & Pereyra 1973).
     """
     gradients = vmap(vmap(grad(network.value), (None, 0)), (0, None))  # (S, P), (N, D) -> (S, N, P)
 

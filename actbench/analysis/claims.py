@@ -4,6 +4,8 @@ A claim is one-sided: in every model that it covers, the activation's result is 
 more than a margin. A claim that was stated before the runs is its own family of comparisons for Holm's correction. A
 claim that was stated later is corrected together with the model's other comparisons. A claim about the shapes of
 learned functions has no baseline: see layer_shapes.py.
+
+Claims are judged per cohort: a group of runs that differ only in activation and seeds (cohorts.py).
 """
 
 import re
@@ -184,7 +186,7 @@ class Change(NamedTuple):
     verb: str
     parts: list[str]
     statement: Statement
-    kept: frozenset[Claim]  # the claims that both statements have, on the same tasks
+    kept: frozenset[Claim]  # the claims that are in both statements and cover the same tasks in each
 
 
 class ClaimFinding(NamedTuple):
@@ -309,7 +311,10 @@ def worst_verdict(findings: Sequence[ClaimFinding]) -> Verdict:
 
 
 def evidence(claim: Claim, results: ComparisonSet) -> list[Comparison]:
-    """Returns the comparison that the claim is judged on in each model. A claim on shapes uses only its variant."""
+    """Returns, for each model, the comparison on which the claim is judged.
+
+    A claim about shapes has no baseline, so it uses only the comparison's `variant`.
+    """
     if claim.about == "result":
         return [comparison for comparison in results.with_derived if claim.is_about(comparison)]
     covered = [comparison for comparison in results.pretraining if _covers(claim, comparison.cohort)]
@@ -335,7 +340,10 @@ def _estimate(claim: Claim, comparison: Comparison) -> Estimate:
 
 
 def _covers(claim: Claim, cohort: Cohort) -> bool:
-    """Whether the cohort has the claim's metric, task, training-set size and model (by report or recipe name)."""
+    """Whether the cohort has the claim's metric, task, training-set size and model.
+
+    The claim may name the model as the report does, or by its recipe name.
+    """
     if cohort.quantity != claim.quantity or claim.train_size not in (None, cohort.train_size):
         return False
     names = (run.info["recipe"]["name"] for run in cohort.runs)

@@ -1,6 +1,7 @@
 """Names cohorts after their recipes, plus any distinguishing settings: "bert-nano (batch.length=64, epochs 3)".
 
-If the settings that differ are too many or too long, a hash takes their place: "bert-nano #8c7f".
+A cohort is a group of runs that differ only in activation and seeds. If the settings that distinguish cohorts are too
+many or too long, a hash takes their place: "bert-nano #8c7f".
 """
 
 import json

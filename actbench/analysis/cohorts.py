@@ -1,8 +1,8 @@
 """Groups runs for comparison: a cohort contains variants, and a variant has one run per seed.
 
 The runs of a cohort differ only in activation and seeds. Grouping depends on the recipes' content, not their names. The
-activation's *treatment* may differ too, and is part of a variant's label: its options, per-layer overrides, the
-optimiser settings of its coefficients, and which parameters are fine-tuned. The attention function (softmax or a
+activation's *treatment* may differ too: its options, per-layer overrides, the optimiser settings of its coefficients,
+and which parameters are fine-tuned. The treatment is part of a variant's label. The attention function (softmax or a
 replacement) is treated like an activation.
 """
 
@@ -55,7 +55,7 @@ class Variant:
     runs: Mapping[SeedKey, Run]
     repeats: tuple[Run, ...] = ()  # older runs, superseded by a newer run with the same seeds
     choices: Mapping[int, Choice] = field(default_factory=dict)  # the grid search of each pre-training seed
-    has_namesake: bool = False  # another variant has its name but other code, so its label ends in a hash
+    has_namesake: bool = False  # another variant has the same name but different code, so the label ends in a hash
     failed: tuple[Run, ...] = ()  # diverged or crashed runs whose seeds have no result
 
     @property
@@ -189,9 +189,9 @@ def seed_key(run: Run) -> SeedKey:
 def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
     """Groups runs of any kind into cohorts, ordered by model family, size and name, and then by task and corpus.
 
-    `chosen` lists the keys that were tuned by grid search. For a fine-tuning setting, such as lr, only the runs at the
-    best grid point on the selection set (see analysis/grids.py) and their transfer evaluations are kept. A dotted name
-    is a recipe key, such as optimizer.lr, in which the runs of a cohort may differ.
+    `chosen` lists the keys that were tuned by grid search. For a fine-tuning setting, such as lr, the best grid point
+    is chosen on the selection set (see analysis/grids.py). Only the runs at that point are kept, along with their
+    transfer evaluations. A dotted name is a recipe key, such as optimizer.lr, in which the runs of a cohort may differ.
     """
     recipe_keys = [key for key in chosen if "." in key]
     settings = [key for key in chosen if "." not in key]
@@ -229,7 +229,10 @@ def _text_labels(texts: Iterable[str]) -> dict[str, str]:
 
 
 def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
-    """Returns the cohorts' variants by label, prefixed with those parts of their titles in which the cohorts differ."""
+    """Returns the variants of all cohorts, keyed by label.
+
+    With several cohorts, each label is prefixed with the parts of its cohort's title that distinguish that cohort.
+    """
     variants = {}
     for cohort in groups:
         differing = [part for part in cohort.title if any(part not in other.title for other in groups)]
@@ -315,7 +318,7 @@ def finetune_settings(run: Run) -> Settings:
 
 
 def _group(runs: Sequence[Run], shared: Setup, recipe_keys: Sequence[str]) -> Group:
-    """Returns the facts from which the cohort of these runs is named."""
+    """Returns the metadata from which `cohort_names` builds a name for the cohort of these runs."""
     first = runs[0]
     text = first.info["data"].get("text", "") if first.measure == "evaluate" else None
     sections = {"recipe": shared["recipe"], "hardware": shared["hardware"], "finetune": shared["finetune"]}

@@ -1,6 +1,7 @@
 """Chooses what to compare among run folders: each variant with its baseline, and the pairs that a study lists.
 
-findings.py runs the statistical tests. A `Comparison` links each finding to its runs.
+A cohort is a group of runs that differ only in activation and seeds, and a variant is a cohort's runs with one
+activation (cohorts.py). findings.py runs the statistical tests. A `Comparison` links each finding to its runs.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
@@ -91,10 +92,11 @@ class ComparisonSet:
     transfer: tuple[Comparison, ...]
     evaluation: tuple[Comparison, ...]  # losses on evaluation corpora
     zero_shot: tuple[Comparison, ...]
-    stated: Sequence[tuple[PlannedComparison, Sequence[Comparison]]]  # with a comparison for each cohort that has both
+    # Each pair that the study lists, with one comparison per cohort that has both of the pair's activations.
+    stated: Sequence[tuple[PlannedComparison, Sequence[Comparison]]]
     suites: Sequence[Suite]
     means: tuple[Comparison, ...]  # mean scores over tasks, against the baseline and for the stated pairs
-    further: tuple[Comparison, ...]  # the same for mean losses over corpora, and for all other metrics
+    further: tuple[Comparison, ...]  # like `means`, but for mean losses over corpora and for all other metrics
     unfinished: Sequence[Run]
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
@@ -166,9 +168,10 @@ def compare_runs(
 ) -> ComparisonSet:
     """Compares the finished runs within their cohorts. In each cohort, the baseline is listed first.
 
-    `runs` must include the failed runs, since they rule out a verdict. `controls` maps a model's recipe name to that of
-    its control. `chosen` lists the grid-searched keys (see `cohorts`), and `tuning_runs` are the runs of that search.
-    `claim_of` returns a comparison's pre-registered claim, if there is one; see `ComparisonSet.family_of`.
+    `runs` must include the failed runs, since they rule out a verdict. `controls` maps a model's recipe name to the
+    recipe name of its control (the same model, trained less). `chosen` lists the grid-searched keys (see `cohorts`),
+    and `tuning_runs` are the runs of that search. `claim_of` returns a comparison's pre-registered claim, if there is
+    one; see `ComparisonSet.family_of`.
     """
     further = list(_further_cohorts(runs, chosen))
     runs = [run for run in runs if run.kind != ANALYSIS]
@@ -284,9 +287,9 @@ def _all_pairs(
 
 
 def _test_control(comparison_set: ComparisonSet, model: str, control: str) -> None:
-    """Sets `control` on each of the model's comparisons: whether its metric distinguishes control and baseline.
+    """Tests whether each metric distinguishes the control from the baseline. Sets `control` on the comparisons.
 
-    If the control was not measured on that metric, the test has no pairs.
+    Only the comparisons of `model` are changed. If the control was not measured on a metric, the test has no pairs.
     """
 
     def measurement(cohort: Cohort) -> object:
@@ -338,7 +341,10 @@ def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[
 
 
 def _with_results(variant: Variant, leaking: set[str]) -> Variant:
-    """Returns the variant with the newest run of each seed that has a result, and with the failures of other seeds."""
+    """Returns a copy of the variant that keeps, for each seed, the newest run with a result.
+
+    If a seed has no result, its failed runs are listed in `failed`.
+    """
     attempts = (*variant.repeats, *variant.runs.values())
     runs = [run for run in attempts if has_result(run) and run.id not in leaking]
     newest = dict(sorted({seed_key(run): run for run in runs}.items()))

@@ -1,4 +1,4 @@
-"""A sanity check of a metric: does it distinguish the baseline from a control, the same model trained less?
+"""A sanity check of a metric: does it distinguish the baseline from a control (the same model, trained less)?
 
 Two activations differ by far less than a model and its control do. So a metric that fails this check gives no verdict
 on activations.
@@ -12,7 +12,10 @@ from actbench.analysis.verdicts import Policy
 
 
 class ControlTest(NamedTuple):
-    """The control `model` minus the baseline, paired by seed, without correction for multiple comparisons."""
+    """A paired test of the control's result minus the baseline's, without correction for multiple comparisons.
+
+    `model` is the control's recipe name.
+    """
 
     model: str
     quantity: Quantity

@@ -46,7 +46,7 @@ class SlotCurve:
     initial: Array
     final: Array
     inputs: Array | None = None  # the fraction of inputs in each bin of EDGES; None if the run has no sample of them
-    whole_row: bool = False  # depends on the whole hidden vector, which is sampled from the run or else Gaussian
+    whole_row: bool = False  # depends on the whole hidden vector; drawn with the run's inputs, or else Gaussian ones
     channels: tuple[Array, Array] | None = None  # the lowest and highest value of any channel; `final` is their mean
 
     def __post_init__(self) -> None:
@@ -126,7 +126,7 @@ def logged_coefficients(run: Run) -> dict[int, dict[str, Coefficients]]:
 
 
 def _logged(run: Run, slot: Slot, values: Mapping[str, Coefficients]) -> Coefficients:
-    """Returns a slot's coefficients in a metrics row; the initial ones where the row lacks the slot."""
+    """Returns a slot's coefficients from one logged step, or its initial coefficients if that step has none for it."""
     coefficients = values.get(slot["name"], slot["initial"])
     if any(isinstance(numbers, dict) for numbers in coefficients.values()):
         message = f"run {run.id}, slot {slot['name']}: individual coefficients were not logged"

@@ -56,8 +56,8 @@ def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
 
     A few runs may be close together by chance, and Welch's test then underestimates their variance: two runs against
     ten give 10% false positives. So if a side has five runs or fewer, the standard error is at least the pooled one,
-    and the degrees of freedom are at most three times that side's. The factor of three was found by simulation. Neither
-    limit has an effect if both sides have the same number of runs.
+    and the degrees of freedom are capped at 3 (k - 1), where k is the smaller side's number of runs. The factor of
+    three was found by simulation. Neither limit has an effect if both sides have the same number of runs.
     """
     mean = fmean(treatment) - fmean(baseline)
     n, m = len(treatment), len(baseline)

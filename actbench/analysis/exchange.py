@@ -27,14 +27,15 @@ ShorterRuns = Mapping[str, Run]  # the baseline's finished runs on the smaller b
 class Worth:
     """A gain's equivalent in training tokens.
 
-    `ratio` is the number of tokens that the baseline needs to match the activation's loss, divided by the number that
-    both were trained on. At equal training time, the activation wins if its time per step, relative to the baseline's,
-    is below this ratio. `at_least` and `at_most` bound the ratio at the same confidence level as the difference's
-    interval.
+    `ratio` is the number of tokens that the baseline needs to match the activation's loss, divided by the number of
+    tokens that each was actually trained on. At equal training time, the activation wins if its time per step, relative
+    to the baseline's, is below this ratio. `at_least` and `at_most` bound the ratio at the same confidence level as the
+    difference's interval.
 
     No value is extrapolated by a larger factor than the ratio of the two budgets. Beyond that limit, `ratio` is None,
-    and a bound is either weakened to the limit or None. All three are None if the baseline's shorter runs are not
-    significantly worse than its full runs, or used another corpus or other hardware.
+    and a bound is clamped to the limit if it stays valid that way, or else is None. `ratio` and both bounds are None if
+    the baseline's shorter runs are not significantly worse than its full runs, or used another corpus or other
+    hardware.
     """
 
     ratio: float | None = None

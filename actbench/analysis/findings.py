@@ -1,4 +1,8 @@
-"""`compare` turns observations into findings. Every command's verdicts come from here."""
+"""`compare` turns observations into findings. Every command's verdicts come from here.
+
+An observation is one run's value of one metric. A finding is the tested difference between two variants (activations
+with their settings), with its verdict.
+"""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
@@ -16,8 +20,8 @@ from actbench.analysis.verdicts import ENOUGH_PAIRS, SIGNIFICANT, Policy, Verdic
 class Question(NamedTuple):
     """A comparison to test: does `variant` differ from `against` in this setup?
 
-    Questions with the same `family` are corrected together by Holm's method. `obstacle` is a reason to withhold the
-    verdict that cannot be seen in the observations.
+    Questions with the same `family` are corrected together by Holm's method. `obstacle` lets the caller withhold the
+    verdict for a reason that the observations do not show.
     """
 
     variant: str

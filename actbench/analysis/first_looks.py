@@ -1,4 +1,7 @@
-"""Links a model's comparisons to those of its short runs (`first_looks`): same model and seeds, fewer steps."""
+"""Links the comparisons of a model's long runs to the matching comparisons of its short runs.
+
+The short runs (a study's `first_looks`) have the same model and seeds, but fewer steps.
+"""
 
 from collections.abc import Mapping
 

@@ -1,4 +1,8 @@
-"""Turns actbench's own runs into observations. A cohort's runs share a recipe, so few conditions need checking."""
+"""Turns actbench's own runs into observations.
+
+A cohort is a group of runs that differ only in activation and seeds, and a variant is a cohort's runs with one
+activation (cohorts.py). Since a cohort's runs share a recipe, few confounders need checking.
+"""
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -30,7 +34,7 @@ def tuned_by(tuning_runs: Iterable[Run]) -> Tuned:
 
 
 def observations_of(cohort: Cohort, failures: Failures, tuned: Tuned = ()) -> Iterator[Observation]:
-    """Yields an observation for each run of the cohort, and for each seed that a variant lost to a failed run."""
+    """Yields an observation for each run of the cohort, and for each failed run that left a seed without a result."""
     for variant in cohort.variants:
         blank = Observation(setup=cohort, variant=variant.label, seed=None, metric=METRICS[cohort.quantity])
         parts = variant.parts if isinstance(variant, SuiteVariant) else {"": variant}
@@ -58,7 +62,7 @@ def _value(variant: Variant, task: str, run: Run, quantity: Quantity) -> float:
 
 
 def _failed(variant: Variant, failures: Failures) -> list[Run]:
-    """Returns the failed runs of the variant and of its ancestors.
+    """Returns the failed runs of the variant, and of the variants that its parent and pre-training runs belong to.
 
     If one seed's pre-training diverged, the downstream results of the other seeds have survivorship bias too.
     """

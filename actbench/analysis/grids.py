@@ -1,7 +1,8 @@
 """Grid search over fine-tuning settings: selects the best point per pre-trained run, task and tuning mode.
 
-The points with the most fine-tuning seeds are compared by their mean score on the selection set; ties go to the
-smaller values. Test scores are never used.
+A point is one combination of settings. Only the points with the most fine-tuning seeds compete. They are ranked by
+their mean score on the selection set (the held-out examples used for tuning), and ties go to the smaller setting
+values. Test scores are never used.
 """
 
 import math

@@ -19,9 +19,10 @@ ATTENTION = "{} attention"
 
 
 def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> str:
-    """Returns the activation with its treatment, as in "raf (init=relu, lr=0.01)".
+    """Returns the activation's name with its non-default settings, as in "raf (init=relu, lr=0.01)".
 
-    Omits fine-tuning settings `chosen` by a grid and, unless `optimizer` is set, the coefficients' optimiser settings.
+    Omits the fine-tuning settings in `chosen`, which a grid search selected. If `optimizer` is False, also omits the
+    optimiser settings of the coefficients.
     """
     mode = tuning_mode(run)
     parts = [] if mode == FULL else [f"tune={mode}"]
@@ -74,8 +75,8 @@ def with_attention(activation: str, label: str) -> str:
 def usual_partner(label: str, baseline: str, available: Collection[str]) -> str:
     """Returns the label to compare `label` with: the baseline with the same attention and scale, if `available`.
 
-    The pair then differs in only one respect. These forms of the baseline are themselves compared with the unmodified
-    baseline.
+    The pair then differs in only one respect. A baseline with another attention or a matched scale is itself compared
+    with the unmodified baseline.
     """
     others = [other for other in available if other not in (label, baseline)]
     partner = baseline
@@ -104,7 +105,11 @@ def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
 
 
 def treatment(model: BertSection | GptSection) -> list[str]:
-    """Returns the activation's options, per-layer overrides, attention, a matched scale and a hash of long options."""
+    """Returns the parts of a label that describe the activation's non-default settings.
+
+    They cover its options, per-layer overrides, the attention function and scale matching. Options that are too long to
+    show are replaced by a hash.
+    """
     placed = written_placement(model)
     slots_of: dict[str, list[str]] = {}
     for slot, spec in placed.items():
@@ -136,7 +141,7 @@ def _short_options(spec: ActivationSpec) -> list[str]:
 
 
 def _options(spec: ActivationSpec, *, long: bool) -> dict[str, object]:
-    """Returns the options that are too `long` for a label, or else the others."""
+    """Returns the options that are too long for a label if `long` is True, and the options that fit if it is False."""
     options = sorted(spec.options.items())
     return {key: value for key, value in options if (len(json.dumps(value)) > MAX_VALUE_LENGTH) == long}
 

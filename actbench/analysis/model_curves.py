@@ -1,4 +1,7 @@
-"""Collects the activation curves of several models, from runs or coefficient files, and describes their shapes."""
+"""Collects the activation curves of several models, from runs or coefficient files, and describes their shapes.
+
+A slot is an activation site in the model: one feed-forward block, or BERT's pooler.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -64,7 +67,10 @@ def _finetuned_task(run: Run) -> str:
 
 
 def _unique_labels(runs: Sequence[Run], kinds: Sequence[str], *, by_task: bool) -> list[str]:
-    """Labels each run by its kind, and by its task and seeds where those differ. If that is not enough, by its ID."""
+    """Labels each run by its kind, adding its task and seeds where they differ between runs.
+
+    Runs that would still share a label are labelled by kind and ID instead.
+    """
     seeds_differ = len({seed_key(run) for run in runs}) > 1
     names = []
     for run, kind in zip(runs, kinds, strict=True):
@@ -114,7 +120,8 @@ def curves_of_files(references: Sequence[str], pretrained: str | None = None) ->
 def coefficient_curves(entries: Sequence[Entry]) -> list[SlotCurve]:
     """Returns each entry's curve; its initial curve is the GELU approximation with the same version and degrees.
 
-    A single entry applies to every layer. Several map to the layers in order; with an odd count the last is the pooler.
+    A single entry applies to every layer. Several entries map to the layers in order. If their number is odd, the last
+    entry belongs to the pooler.
     """
     slots = [f"{LAYER}{i}" for i in range(len(entries))]
     if len(entries) == 1:
@@ -146,7 +153,7 @@ def chosen_slots(models: Sequence[ModelCurves], names: Sequence[str] | None = No
 
 
 def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
-    """Returns notes on the inputs used to draw activations that depend on the whole hidden vector, if any do."""
+    """Returns notes on activations that depend on the whole hidden vector, saying which inputs their curves assume."""
     drawn = [curve for model in models for curve in model.slots.values() if curve.whole_row]
     notes = []
     for sampled, rows in (

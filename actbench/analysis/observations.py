@@ -1,4 +1,7 @@
-"""The trainer-independent record of a run's result, and the checks that rule out a verdict on two variants."""
+"""The trainer-independent record of a run's result, and the checks that two variants can be compared fairly.
+
+A variant is an activation with its settings. If a check fails, the comparison gets no verdict.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,9 @@ if TYPE_CHECKING:  # this imports scipy, which commands that only list runs do n
     from actbench.analysis.task_means import Results
 
 SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
-LENGTH_TOLERANCE = 0.002  # relative, in tokens, steps or epochs: 1% more training can gain as much as a good activation
+# The relative tolerance on tokens, steps or epochs. It is tight, because 1% more training can lower the loss as much as
+# a good activation does.
+LENGTH_TOLERANCE = 0.002
 TIME_TOLERANCE = 0.02  # looser, because a time budget ends only after a whole step
 
 Status = Literal["finished", "diverged", "crashed"]
@@ -124,7 +129,10 @@ def _unequal_sizes(treatment: Sequence[Observation], baseline: Sequence[Observat
 
 
 def _unequal_budgets(treatment: Sequence[Observation], baseline: Sequence[Observation]) -> Iterator[str]:
-    """Yields a reason if the budgets differ both in time and in the most exact measure of length that both have."""
+    """Yields a reason if the two sides match in neither training time nor training length.
+
+    Length is compared in the most exact unit that both sides recorded: see `Budget`.
+    """
     known = {}
     for unit in Budget._fields:
         spent, baseline_spent = (_mean([getattr(each.budget, unit) for each in side]) for side in (treatment, baseline))

@@ -1,7 +1,7 @@
 """How a difference in loss changes with model size.
 
-The slope is that of a straight line through the differences against log2 of the parameter count. Sizes that share a
-seed are not independent, so a slope is fitted for each seed, and the t-interval is over those slopes.
+A straight line is fitted to the differences as a function of log2 of the parameter count. Sizes that share a seed are
+not independent, so a slope is fitted for each seed, and the t-interval is over those slopes.
 tests/analysis/test_scaling.py simulates its coverage. The line summarises the sizes that were trained, and is not a
 prediction for other sizes.
 """
@@ -48,8 +48,8 @@ class SizePoint(NamedTuple):
 class SizeTrend:
     """One variant against its baseline at several model sizes, the smallest first.
 
-    `slope` is None unless at least two sizes have a fair comparison, and their seeds either overlap in all sizes or are
-    all different.
+    A `slope` needs at least two sizes with a fair comparison. In addition, either some seed must occur at all of these
+    sizes, or no seed may occur at more than one. Otherwise `slope` is None.
     """
 
     points: tuple[SizePoint, ...]
@@ -70,7 +70,7 @@ class SizeTrend:
 
 
 def size_trends(comparisons: Iterable[Comparison], *, is_one_setup: bool = False) -> list[SizeTrend]:
-    """A trend for each pair of variants and each set-up that was pre-trained at several sizes.
+    """Returns a trend for each pair of variants, in each set-up that was pre-trained at several sizes.
 
     With `is_one_setup`, the models form one series whatever else they differ in, and a single size also gives a trend.
     """
@@ -109,7 +109,7 @@ def _one_model_per_size(series: Sequence[Comparison]) -> list[list[Comparison]]:
 
 
 def _trend(series: Sequence[Comparison]) -> SizeTrend:
-    """Builds a series' trend. Nats per token depend on the tokenizer, so bits per byte are used if it differs."""
+    """Builds a series' trend. If the tokenizers differ, it uses bits per byte, as nats per token are not comparable."""
     runs = [comparison.variant.first for comparison in series]
     has_one_tokenizer = len({run.info["data"]["hash"] for run in runs}) == 1
     in_bits = not has_one_tokenizer and all(map(bits_per_nat, runs))

@@ -3,6 +3,9 @@
 A run reaches a loss once its smoothed curve stays at or below that loss. A speed-up is the baseline's cost of reaching
 its own final loss, divided by the variant's cost of reaching that loss. Speed-ups are averaged over seeds by the
 geometric mean. A curve is not extrapolated before its first logged loss.
+
+A cohort is a group of runs that differ only in activation and seeds, and a variant is a cohort's runs with one
+activation (cohorts.py).
 """
 
 import math
@@ -71,9 +74,10 @@ class Speedup:
     """A variant compared with its baseline on one cost measure, over their shared seeds.
 
     `difference` is the loss difference at equal cost. `crossings` are per seed; None if a run never reached the loss.
-    `ratio` is the speed-up if every crossing is exact. `at_most` is an upper bound if some runs never reached the loss
-    or the baseline's loss only rose; `at_least` is a lower bound if some reached it before their first logged loss. If
-    both happened, neither is set.
+    `ratio` is the speed-up if every crossing is exact. Otherwise only a bound is known. The upper bound `at_most` is
+    set if some runs never reached the target loss, or if the baseline's loss only rose. The lower bound `at_least` is
+    set if some runs had already reached the target at their first logged loss. If both cases occur, neither bound is
+    set.
     """
 
     cohort: Cohort
@@ -124,7 +128,10 @@ def speedups(
 
 
 def cohort_speedups(cohort: Cohort, baseline: str, kind: LossKind = "validation", tuned: Tuned = ()) -> list[Speedup]:
-    """Returns one cohort's speed-ups; none without the baseline, or for variants that share no seed with it."""
+    """Returns one cohort's speed-ups, or an empty list if the cohort lacks the baseline.
+
+    Variants that share no seed with the baseline are skipped.
+    """
     partner = cohort.find_variant(baseline)
     if partner is None:
         return []
@@ -230,7 +237,10 @@ def _speedup(
 
 
 def _at_equal_cost(pairs: Mapping[int, tuple[Curve, Curve]]) -> Difference:
-    """Compares losses at the largest cost that both runs of a pair reached; skips pairs with none logged by then."""
+    """Compares losses at the largest cost that both runs of a pair reached.
+
+    A pair is skipped if either run had logged no loss by then.
+    """
     losses, baseline_losses = {}, {}
     for seed, (curve, baseline) in pairs.items():
         spent = min(curve.spent[-1], baseline.spent[-1])

@@ -52,9 +52,10 @@ class Difference:
     - `bounds` is what verdicts use. It equals `interval`, except that it is (0, 0) instead of None if every paired
       difference is zero.
 
-    A field is None if there are too few pairs: `mean` needs one, the t-intervals and `p_value` two, `d_z` three, and
-    the studentised bootstrap interval six. The t-intervals are also None if all paired differences are equal.
-    After Welch's test of unpaired runs, `pairs` is 0, and `interval` is set but `interval_95` is not.
+    A field is None if there are too few pairs: `mean` needs one pair, the t-intervals and `p_value` need two, `d_z`
+    needs three, and the studentised bootstrap interval needs six. The t-intervals are also None if all paired
+    differences are equal. After Welch's test of unpaired runs, `pairs` is 0, and `interval` is set but `interval_95` is
+    not.
     """
 
     mean: float | None = None
@@ -104,7 +105,7 @@ class Difference:
         return lies_within(self.bounds, self.margin)
 
     def verdict(self, policy: Policy, *, has_failures: bool = False) -> Verdict:
-        """Returns the verdict under `policy`; "runs failed" if `has_failures`, or else `withheld` if that is set."""
+        """Returns "runs failed" if `has_failures`, else `withheld` if that is set, else the verdict under `policy`."""
         if has_failures:
             return "runs failed"
         return self.withheld or decide(self.bounds, self.pairs, policy)
@@ -145,7 +146,7 @@ def paired_difference(
 
 
 def with_second_opinions(difference: Difference, values: Sequence[float]) -> Difference:
-    """Adds the bootstrap interval, the permutation test and the effect size of the pairs' differences, `values`."""
+    """Adds a bootstrap interval, a permutation test and an effect size. `values` are the paired differences."""
     if difference.mean is None or difference.sd is None:
         return difference
     d_z, d_z_interval = effect_size(difference.mean, difference.sd, len(values))
@@ -221,9 +222,9 @@ def studentised_interval(differences: Sequence[float]) -> Interval:
 def effect_size(mean: float, sd: float, n: int) -> tuple[float, Interval] | tuple[None, None]:
     """Returns d_z = mean / sd of n paired differences, and its confidence interval; both are None if n < 3.
 
-    Hedges' factor corrects its bias (Hedges 1981, *Distribution theory for Glass's estimator of effect size*, eq. 6e).
-    The interval inverts the noncentral t distribution (Cumming & Finch 2001), and so excludes zero where the t-interval
-    of the mean does.
+    Hedges' factor corrects the bias of d_z (Hedges 1981, *Distribution theory for Glass's estimator of effect size*,
+    eq. 6e). The interval inverts the noncentral t distribution (Cumming & Finch 2001), and so excludes zero where the
+    t-interval of the mean does.
     """
     t = mean / sd * math.sqrt(n)
     if n < 3 or abs(t) > MAX_T:
@@ -273,7 +274,7 @@ def sd_interval(sd: float, n: int) -> Interval:
 
 
 def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8) -> tuple[int | None, ...]:
-    """Returns how many seeds detect `difference` with the power `target`, when `sd` was measured over `n` pairs.
+    """Returns the number of seeds needed to detect `difference` with power `target`. `sd` was measured on `n` pairs.
 
     Returns three numbers: one for `sd`, and one for each end of its confidence interval. Each is at least
     ENOUGH_PAIRS, or None if more than MAX_SEEDS would be needed.

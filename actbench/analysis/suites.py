@@ -1,7 +1,8 @@
 """Groups a model's tasks into suites, such as GLUE with 100 examples. A suite's tasks share a table and a mean.
 
-A suite is a cohort whose result is that mean, so comparisons, corrections and claims treat it like a single task. Each
-quantity has its own suites. Evaluation corpora count as tasks, and an analysis is a suite with one task.
+A cohort is a group of runs that differ only in activation and seeds (cohorts.py). A suite is a cohort whose result is
+the mean over its tasks, so comparisons, corrections and claims treat it like a single task. Each quantity (metric) has
+its own suites. Evaluation corpora count as tasks, and an analysis is a suite with one task.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -65,7 +66,10 @@ class SuiteVariant(Variant):
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Suite(Cohort):
-    """One model's cohorts on tasks of one kind. `task` names that kind, and `variants` have results on all tasks."""
+    """One model's cohorts on tasks of one kind, such as GLUE.
+
+    `task` names that kind. `variants` holds only the activations that have results on all tasks.
+    """
 
     parts: Mapping[str, Cohort]  # by task
     rows: tuple[SuiteVariant, ...]  # every activation, even if it lacks a task
@@ -96,7 +100,7 @@ def task_score(summary: Summary) -> float:
 
 
 def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
-    """Groups the cohorts of fine-tuning, zero-shot tasks, evaluation corpora and analyses. Each is in one suite."""
+    """Puts each fine-tuning, zero-shot, corpus-evaluation or analysis cohort into exactly one suite."""
     measured = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot", "evaluate", "analyze")]
     measured = [cohort for cohort in measured if cohort.text != HELD_OUT]
 
@@ -115,8 +119,8 @@ def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
 def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite, list[Suite]]:
     """Maps each suite that is not a control to its controls, the longest-trained first.
 
-    A control is a suite that has only the baseline. It belongs to a suite on the same tasks that either compares
-    activations or was pre-trained for longer.
+    A control is a suite that has only the baseline. It serves as the control of another suite on the same tasks, if
+    that other suite compares activations or was pre-trained for longer.
     """
 
     def is_control(suite: Suite, main: Suite) -> bool:
@@ -145,7 +149,7 @@ def _kind(cohort: Cohort) -> str:
 
 
 def _item_limit(cohort: Cohort, cohorts: Sequence[Cohort]) -> int | None:
-    """Returns the number of items of a zero-shot task that was truncated by a superseded --limit; otherwise None.
+    """Returns the --limit that truncated a zero-shot task, if that limit has been superseded; otherwise None.
 
     A limit is superseded if, on any task, the model was evaluated both with that many items and with more. Such results
     go into a separate suite.
@@ -229,7 +233,10 @@ def _suite(cohorts: Sequence[Cohort], key: SuiteKey) -> Suite:
 
 
 def _variant(parts: Mapping[str, Variant], quantity: Quantity, *, is_averaged: bool) -> SuiteVariant:
-    """Collects one activation's results by task. A single-task suite uses the headline score, like the task's test."""
+    """Collects one activation's results by task.
+
+    A suite with a single task uses the headline score, to agree with the comparison on that task.
+    """
 
     def value(run: Run) -> float:
         return 100 * task_score(run.summary) if is_averaged and quantity == "score" else values_of(run)[quantity]

@@ -19,7 +19,7 @@ Results = Mapping[str, Mapping[Any, float]]  # by task, and then by (pre-trainin
 def rows_by_seed(
     results: Results, tasks: Sequence[str], aggregate: Aggregate = mean_by_pretraining
 ) -> dict[Any, list[float]]:
-    """Returns the results in the order of `tasks`, for each seed that has them all."""
+    """Maps each seed to its results, in the order of `tasks`. Seeds that lack a task are left out."""
     columns = [aggregate(results.get(task, {})) for task in tasks]
     rows = {}
     for seed in sorted(columns[0]):
@@ -34,7 +34,10 @@ def seed_means(results: Results, tasks: Sequence[str], aggregate: Aggregate = me
 
 
 def task_means(results: Results, tasks: Sequence[str]) -> dict[str, float]:
-    """Returns each task's mean over the seeds that have all `tasks` or, if none has, over the seeds that it has."""
+    """Returns each task's mean over the seeds that have results on all `tasks`.
+
+    If there is no such seed, each task is averaged over its own seeds.
+    """
     rows = rows_by_seed(results, tasks).values()
     if rows:
         return {task: fmean(row[i] for row in rows) for i, task in enumerate(tasks)}

@@ -1,4 +1,8 @@
-"""The tests behind the advice of `actbench try`: whether an activation beats its baseline, and in which settings.
+"""The logic behind the advice of `actbench try`: whether an activation beats its baseline, and in which settings.
+
+A trial is one invocation of `try`. A setting is one of the models that it trains, such as a larger size or one with
+another optimiser. An activation's standing in a setting combines its unscaled ("as written") and scale-matched
+comparisons into one verdict.
 
 A significant gain that lies entirely within the margin has the verdict "better", as in every command, but the advice
 does not recommend switching for it. tests/trial/test_advice.py simulates how often each conclusion is wrong, and
@@ -20,7 +24,9 @@ ScaleVerdict = Literal[
     "beats",  # better, unscaled and scale-matched
     "beats once scaled",  # better only when scale-matched
     "leads as written",  # better unscaled, and the gain is shown to disappear with scale matching
-    "leads with biases",  # only its block has biases, which can gain as much as a good activation in a small model
+    # better, but its block has bias terms and the baseline's block has none. In a small model, the biases alone can
+    # lower the loss as much as a good activation.
+    "leads with biases",
     "small gain",  # better, unscaled and scale-matched, but the scale-matched gain is within the margin
     "weakened baseline",  # it does better against the scale-matched baseline than against the unscaled one
     "gain by scale",  # scale-matched, it beats the unscaled baseline, but so does the scale-matched baseline
@@ -36,7 +42,7 @@ ScaleVerdict = Literal[
 Trend = Literal["holds", "fades", "grows", "reverses", "varies", "level"]
 OverallVerdict = Literal[
     "gain everywhere",
-    "smaller gain remains",  # in every setting, though it fades
+    "smaller gain remains",  # a gain in every setting, but smaller in some than in the first
     "undecided",
     "gain fades away",
     "gain somewhere",
@@ -49,10 +55,12 @@ NO_PAIR, RUNS_FAILED = "no pair", "runs failed"
 VERDICTS = ("better", "level", "not shown", "worse")
 WINS: tuple[ScaleVerdict, ...] = ("beats", "beats once scaled")
 PLANNED_HALF_WIDTH = 1 / 3  # as a fraction of the margin; see `seeds_to_decide`
-HOPELESS = 0.25  # nats behind in the short runs; the slowest starter that we know recovers less than a third of this
+# An activation that trails the baseline by this many nats in the short runs is not expected to catch up. The
+# slowest-starting activation that we know of recovers less than a third of this gap.
+HOPELESS = 0.25
 TUNING_ERROR = 0.002  # nats: roughly the loss error that remains after interpolating the learning rate in its grid
-# As a fraction of a change's standard deviation, since noisier runs locate the best learning rate less well. Found by
-# simulation.
+# A second bound on the tuning error, as a fraction of the standard deviation of a change between settings: noisier runs
+# locate the best learning rate less well. The value was found by simulation.
 TUNING_NOISE = 0.3
 
 
@@ -81,7 +89,7 @@ class Evidence:
     matched_by_seed: Mapping[int, float]  # the paired differences behind `at_matched_scale`
     parameters_ratio: float | None = None  # the model's parameter count divided by the baseline's
     is_scale_tested: bool = True  # False if no scale-matched runs were planned for the activation or the baseline
-    # bits per byte per nat per token on the validation data; None for token ID files
+    # the factor that converts nats per token to bits per byte on the validation data; None for token ID files
     bits_per_byte: float | None = None
     is_baseline: bool = False
     is_baseline_in_disguise: bool = False  # the activation equals the baseline up to rescaling
@@ -200,7 +208,10 @@ class Evidence:
 
     @property
     def rules_out_gain(self) -> bool:
-        """Whether a gain above the margin is ruled out at every scale tried. More seeds could only show it is worse."""
+        """Whether a gain above the margin is ruled out at every scale tried.
+
+        If so, more seeds cannot lead to a recommendation: at most, they could show that the activation is worse.
+        """
         return all(each is not None and _lies_above(each, -(each.margin or 0)) for each in self._usable_forms)
 
     @property
@@ -215,7 +226,7 @@ class Evidence:
     def is_worth_a_larger_model(self) -> bool:
         """Whether to test the activation in a larger model.
 
-        False if it loses unscaled and scale-matched, or can get no verdict.
+        False if it is worse than the baseline both unscaled and scale-matched, or if it cannot get a verdict.
         """
         clearly_loses = self.standing == "loses" and self.written_effect in ("worse", RUNS_FAILED)
         is_unjudged = self.standing in ("failed runs", "other size", "no verdict", "leads with biases", "disguise")
@@ -223,7 +234,10 @@ class Evidence:
 
     @property
     def new_seeds(self) -> int | None:
-        """How many new seeds would settle an inconclusive result; None if it is conclusive, or no number would."""
+        """How many new seeds would settle an inconclusive result.
+
+        None if the result is conclusive, or if no number of seeds would settle it.
+        """
         if not self.is_scale_tested:
             return seeds_to_decide(self.as_written)
         numbers = map(seeds_to_decide, (self.at_matched_scale, self.to_written_baseline))
@@ -258,7 +272,9 @@ def _effect(verdict: str, difference: Difference | None) -> str:
 
 
 def seeds_to_decide(difference: Difference | None) -> int | None:
-    """Returns how many new seeds would settle an inconclusive result, whatever the true effect; None if none would.
+    """Returns how many new seeds would settle an inconclusive result, whatever the true effect.
+
+    Returns None if the result is conclusive, or if no number of seeds would settle it.
 
     A second trial is a second chance of a false positive, even on new seeds. So the number is chosen to give a
     confidence interval much narrower than the margin. A difference that is significant by chance is then nearly always
@@ -283,8 +299,8 @@ def course(settings: Sequence[Evidence], sizes: Sequence[int] = ()) -> TrendOver
     """Returns how the scale-matched difference in the first setting changes in the other settings.
 
     Every setting must have a verdict. If the settings are models of the given `sizes`, the difference counts as changed
-    if and only if its slope over the sizes is significant. Each trend needs a significant test of its own, so noisy
-    runs give no trend instead of a default one.
+    if and only if its slope over the sizes is significant. Every kind of trend must be shown by a significant test, so
+    noisy runs give None instead of a default trend.
     """
     first = settings[0]
     verdicts = {each.matched_effect for each in settings}
@@ -350,8 +366,8 @@ def _changes(settings: Sequence[Evidence]) -> dict[str, float]:
     """Returns each setting's change in the difference relative to the first setting, if it is significant.
 
     The settings share their seeds, so a change is paired by seed too. The changes are one family for Holm's correction.
-    An error in the tuned learning rates affects every seed alike, so the confidence interval must also exclude changes
-    of that size.
+    An error in the tuned learning rates affects every seed alike, so a change counts only if its whole confidence
+    interval lies beyond the size of that error.
     """
     first, *others = settings
     tests = []

@@ -1,4 +1,7 @@
-"""Finds the runs whose learning rates a study has tuned, from the run folders alone."""
+"""Finds the runs whose learning rates a study has tuned, from the run folders alone.
+
+A grid is the set of tuning runs that try different learning rates for one model and activation.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -23,7 +26,9 @@ class TunedRuns(NamedTuple):
 
 
 def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns:
-    """Selects the runs to compare when learning rates were tuned. If no tuning explains a difference, all are kept.
+    """Selects the runs to compare when learning rates were tuned.
+
+    All runs are kept unless tuning gave the activations of some model different learning rates.
 
     For a tuned model, each activation's runs at the learning rate chosen by its grid are kept. An untuned model's runs
     are kept only if they all have the same learning rate, so that different learning rates are never pooled.
@@ -47,7 +52,7 @@ def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns
 
 
 def is_extrapolated(run: Run, grids: Sequence[Sequence[Run]]) -> bool:
-    """Whether the run has the learning rate that the grids of its smaller models predict."""
+    """Whether the run's learning rate is the one extrapolated from the grids of smaller models with the same set-up."""
     return run.recipe.optimizer.lr in _extrapolated_rates(run, grids)
 
 
@@ -64,7 +69,10 @@ def _rates(runs: Sequence[Run]) -> set[float]:
 
 
 def _chosen_rates(grid: Sequence[Run]) -> list[float]:
-    """Returns the grid's interpolated learning rate (as with `interpolate_grid`), followed by its best point."""
+    """Returns the two learning rates that a study may have chosen from the grid; empty if the grid gives no choice.
+
+    The first is interpolated, as with `interpolate_grid`. The second is the grid point with the lowest loss.
+    """
     losses: dict[float, float | None] = {run.recipe.optimizer.lr: None for run in grid if run.diverged}
     finite = {run.recipe.optimizer.lr: run.summary["validation_loss"] for run in grid if run.manifest}
     if not finite or len(losses | finite) < 2:
@@ -73,7 +81,10 @@ def _chosen_rates(grid: Sequence[Run]) -> list[float]:
 
 
 def _extrapolated_rates(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]:
-    """Extrapolates both `_chosen_rates` from the grids of the run's smaller models, as with `extrapolate_grid`."""
+    """Extrapolates the learning rate from smaller models with the same set-up, as with `extrapolate_grid`.
+
+    Returns one value for each of the two `_chosen_rates`, or an empty list if fewer than two smaller sizes were tuned.
+    """
 
     def series(each: Run) -> tuple[str, str]:
         return _label(each), apart_from_size(flat(setup(each)["recipe"]))

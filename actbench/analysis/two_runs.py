@@ -1,4 +1,8 @@
-"""Two runs side by side: settings, machines, data and results, and whether the runs are a pair."""
+"""Two runs side by side: settings, machines, data and results, and whether the runs are a pair.
+
+Two runs are a pair if they have the same seeds, and differ only in the activation or its settings (the "treatment" of
+cohorts.py).
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import TypedDict

@@ -132,7 +132,7 @@ def _impossible_modes(modes: Sequence[str], in_model: bool, machine: Hardware) -
     step_mode = _mode_of_steps(machine)
     if list(modes) == ["compiled"] and not machine.compiled:
         yield Problem(f"no compiler found for {machine.device}", "--modes", hint="use eager")
-    elif in_model and step_mode not in modes:  # a table with only steps would overwrite that mode's table in a page
+    elif in_model and step_mode not in modes:  # in a Markdown page, a steps-only table would replace the full one
         yield Problem(f"steps are {step_mode} on this machine", "--in-model", hint=f"add {step_mode} to --modes")
 
 
@@ -222,7 +222,7 @@ def _measure_step(family: str, name: str, sequences: int, mode: str, rounds: int
 
 
 def _cell(about: Json, comparison: CostRatios, activation: Activation) -> Json:
-    """A comparison as JSON data, after the keys of `about`, which say what was compared."""
+    """Returns a comparison as JSON data. It starts with the keys of `about`, which say what was compared."""
     target = None
     if _is_learnable(activation) and not activation.gated:
         target = TARGETS.get((about["kind"], about["mode"]))

@@ -39,7 +39,7 @@ Json = dict[str, Any]
 Work = Callable[[], object]
 
 WARM_UP = 3  # untimed calls of each side; the first one compiles
-PROCESS_WARM_UP = 2  # the same for sides in subprocesses, whose steps are longer
+PROCESS_WARM_UP = 2  # untimed steps of each side in a subprocess; fewer, since such steps take longer
 MIN_SECONDS = 0.005  # seconds; shorter work is repeated within a round
 IDLE_LOAD = 0.5  # below this load average the machine counts as idle
 
@@ -127,7 +127,10 @@ class SideProcess:
         other_end.close()
 
     def run(self, steps: float = math.inf) -> Any:
-        """Runs `steps` steps and returns their Turn, or runs to the end and returns the result. Raises RunFailed."""
+        """Runs `steps` steps and returns their measurements as a Turn.
+
+        By default, runs the function to its end and returns its result instead. Raises RunFailed if the side fails.
+        """
         try:
             self.pipe.send(steps)
             answer = self.pipe.recv()

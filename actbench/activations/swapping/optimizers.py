@@ -16,7 +16,10 @@ MADE_BEFORE_SWAP = Problem(
 
 
 def watch_optimizers(model: nn.Module, old_parameters: Collection[nn.Parameter]) -> None:
-    """Checks existing optimisers when they take a step, not now, since they may be left over from earlier training."""
+    """Makes each existing optimiser of the model check, when it steps, that some optimiser holds the new parameters.
+
+    The check waits for a step, because an optimiser may be left over from earlier training and never be used again.
+    """
     old_ids = set(map(id, old_parameters))
     new = [parameter for parameter in model.parameters() if id(parameter) not in old_ids]
 
@@ -37,7 +40,10 @@ def watch_optimizers(model: nn.Module, old_parameters: Collection[nn.Parameter])
 
 
 def _all_optimizers() -> list[Optimizer]:
-    """Finds all optimisers through the garbage collector. Skips wrappers like accelerate's, but not what they wrap."""
+    """Finds all optimisers through the garbage collector.
+
+    For a wrapper such as accelerate's, only the optimiser inside it is returned.
+    """
     return [each for each in gc.get_objects() if issubclass(type(each), Optimizer) and "param_groups" in vars(each)]
 
 

@@ -1,8 +1,9 @@
 """Makes transformers and peft either load a swapped model correctly or fail.
 
 Their configs cannot describe a swapped activation, and both libraries skip unexpected tensors. Saving therefore writes
-an explanatory sentence into a config key that they validate, so that a program without actbench fails and shows it.
-Neither library has a hook for saving or loading, so `import actbench` wraps some of their public methods.
+an explanatory sentence into a config key that they validate, so that loading without actbench fails with an error that
+quotes the sentence. This sentence is the "mark". Neither library has a hook for saving or loading, so `import actbench`
+wraps some of their public methods.
 """
 
 import copy
@@ -26,7 +27,7 @@ from actbench.errors import BadInput, Problem
 
 WEIGHTS_FILE = "transformers_weights"  # the key of config.json that every architecture validates before it loads
 NOTE_FILE = "swapped_activations.txt"  # marks the folder even if config.json is overwritten
-DROPPED = "swap_dropped_coefficients"  # attribute of a model whose checkpoint had coefficients that it lacks
+DROPPED = "swap_dropped_coefficients"  # model attribute: loading skipped the checkpoint's coefficients
 ADAPTER_MARK = " (this adapter has swapped activations: load it into actbench.restore(base_model, FOLDER))"
 
 Method = Callable[..., Any]
@@ -99,7 +100,10 @@ def _load_model(load: Method, _: type, args: Arguments, kwargs: Keywords) -> Any
 
 
 def _without_mark(kwargs: Keywords) -> Keywords:
-    """Returns `from_pretrained` arguments that override the marker. An Auto class passes in the config it has read."""
+    """Returns `from_pretrained` arguments that override the mark.
+
+    An Auto class has already read the config and passes it as `config`, so the mark is removed from a copy of it.
+    """
     if not hasattr(kwargs.get("config"), WEIGHTS_FILE):
         return {**kwargs, WEIGHTS_FILE: None}
     config = copy.deepcopy(kwargs["config"])

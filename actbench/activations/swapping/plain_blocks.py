@@ -1,8 +1,8 @@
 """Converts gated feed-forward blocks (GLU) into the ungated ("plain") two-layer MLPs that `try` trains.
 
-An ungated block is nn.Sequential(up, activation, down). The model's config cannot describe it, so `restore` rebuilds it
-from the saved tensors. D is the model's width and F the gated block's inner width. The ungated block has the inner
-width 1.5 F, and therefore the same number of weights.
+An ungated block is nn.Sequential(up, activation, down). The model's config cannot describe such a block, so `restore`
+rebuilds it from the saved tensors. D is the model's width and F the gated block's inner width. The ungated block has
+the inner width 1.5 F, and therefore the same number of weights.
 """
 
 import contextlib

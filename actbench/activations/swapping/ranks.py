@@ -41,7 +41,7 @@ def check_unwrapped(model: nn.Module) -> None:
 
 
 def share_initial_state(activation: Activation, record: SwapRecord) -> None:
-    """Loads into a new activation the state from the first rank that built it.
+    """Gives a new activation the initial state that it has on the first rank to build it.
 
     The state is passed through the process group's store, so that no rank waits for another to swap. A broadcast would
     hang if only one rank swaps, or if the ranks hold different layers.

@@ -16,7 +16,11 @@ IN_PLACE = re.compile(r"[a-z]\w*[a-z]_|__set(item)?__|__i(add|sub|mul|div|truedi
 
 
 class ReadOnly(Tensor):
-    """A tensor that raises BadInput on an in-place operation. Its views do so too, and other results are plain."""
+    """A tensor that raises BadInput on an in-place operation.
+
+    Views made by indexing, `view`, `detach` or an attribute such as `.data` are read-only too. Every other operation
+    returns an ordinary tensor.
+    """
 
     @classmethod
     def __torch_function__(

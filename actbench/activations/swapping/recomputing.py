@@ -20,7 +20,10 @@ GPU_CHUNK = 1 << 24  # each chunk launches all the kernels again
 
 
 def recompute_in_backward(activation: Activation) -> None:
-    """Enables recomputation. Only for built-in activations with coordinates: custom code may not be repeatable."""
+    """Enables recomputation. The activation must be built in, and have coordinates (see coordinates.py).
+
+    Custom code is excluded, because it may give a different result when it is run again.
+    """
     cls: type = type(activation)
     activation.__class__ = _recomputing(cls)
 

@@ -21,7 +21,8 @@ from actbench.activations.options import create_with
 from actbench.activations.registry import is_import_path, plain_name, source_file
 from actbench.errors import BadInput, Problem
 
-# A model without the activation does not expect this key, so torch and transformers show it to the user on loading.
+# The record's state-dict key. It doubles as a hint: when a model without the swapped activation loads the checkpoint,
+# torch and transformers report the key as unexpected.
 RECORD = "swapped_activation_needs_actbench_restore"
 RANGE_BYTES = 64  # reserved for a fitted range, so that the tensor's shape does not depend on the sample
 
@@ -77,7 +78,7 @@ class SwapRecord(BaseModel):
                 record.fitted[key] = [0] * len(record.fitted[key])
             without_range = record.model_dump_json(exclude={"fitted": {"range"}}, exclude_defaults=True)
             length = len(without_range.encode()) + RANGE_BYTES
-        # The padding keeps the shape that the tensor has in checkpoints that hold the full path.
+        # Measure the length before ~ shortens the path, so that the shape matches checkpoints that hold the full path.
         length = max(length, self._saved_bytes, len(record.model_dump_json(exclude_defaults=True).encode()))
         if record.name.startswith(home := f"{Path.home()}/"):
             record.name = f"~/{record.name.removeprefix(home)}"

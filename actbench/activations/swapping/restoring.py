@@ -1,4 +1,8 @@
-"""Rebuilds a saved model's swapped activations in a model that still has the original activations."""
+"""Rebuilds a saved model's swapped activations in a model that still has the original activations.
+
+A slot is a module attribute that holds an activation (slots.py). A record describes how a saved activation was built
+(record.py).
+"""
 
 import contextlib
 from collections.abc import Iterator, Mapping
@@ -29,7 +33,7 @@ SEVERAL_ADAPTERS = Problem(
     "the model has several adapters, so it is unclear which one the activations are for",
     hint="restore the first adapter into the base model; load_adapter then loads the others' activations",
 )
-BLOCKS = "swap_blocks"  # attribute with the hooks that raise until `restore`, keyed by `of_adapter`
+BLOCKS = "swap_blocks"  # module attribute: hooks that block calls until `restore` has run, keyed by `of_adapter`
 
 
 def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_code: bool) -> None:
@@ -98,7 +102,7 @@ def _nothing_to_restore(saved: str | Path | Mapping[str, Tensor]) -> BadInput:
 
 
 def _check_matrices(slot: Slot, state: Mapping[str, Tensor], prefix: str) -> None:
-    """Raises BadInput if the block's weights differ from the saved ones, e.g. if it was built after loading."""
+    """Raises BadInput if the block's weights differ from the saved ones, e.g. if the block was built after loading."""
     saved_at = prefix.removesuffix(f"{slot.attribute}.")
     for name, weight in slot.parent.named_parameters():
         is_readable = type(weight) is nn.Parameter and weight.is_floating_point() and not weight.is_meta
@@ -112,7 +116,10 @@ def _check_matrices(slot: Slot, state: Mapping[str, Tensor], prefix: str) -> Non
 
 
 def _find_slot(slots: list[Slot], record: SwapRecord, key: str) -> Slot:
-    """Returns the slot that a record belongs to. Allows for an added or removed head and its prefix, like "bert."."""
+    """Returns the slot that a record belongs to.
+
+    The names may differ by a prefix such as "bert.", because a task head may have been added or removed since saving.
+    """
     names = [key, record.slot]  # transformers renames the keys of some models when saving
     names += [PEFT_COPY.sub("", name).replace(".base_layer", "") for name in names]  # LoRA wraps stacked experts
     for name in names:

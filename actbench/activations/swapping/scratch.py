@@ -27,9 +27,10 @@ GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "p
 def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | None = None) -> list[str]:
     """Returns Python lines that train an activation in the user's new `model` in the same way as `try` trained it.
 
-    `text` names the activation in command-line syntax, and `scale` is the scale at which it won. `activation_lr` is the
-    learning rate of its coefficients; the lines take the weights' learning rate from a variable `lr`. A whole block is
-    the user's own module and needs no lines. Raises BadInput for an unknown name or invalid options.
+    `text` names the activation in command-line syntax, and `scale` is the input and output scaling with which it beat
+    the baseline. `activation_lr` is the learning rate of its coefficients; the lines take the weights' learning rate
+    from a variable `lr`. A whole block is the user's own module and needs no lines. Raises BadInput for an unknown name
+    or invalid options.
     """
     name, options = name_and_options(text)
     if is_block(options):
@@ -48,7 +49,11 @@ def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | No
 def check_blocks(
     name: str, options: Mapping[str, Any], slots: Sequence[Slot], from_scratch: bool, may_keep_gates: bool
 ) -> None:
-    """Raises BadInput if a gated activation meets ungated blocks, or a new model would gate one unintentionally."""
+    """Raises BadInput if the activation does not suit the model's feed-forward blocks.
+
+    A gated activation needs gated blocks. When training from scratch, a single-input activation may go into gated
+    blocks only if `may_keep_gates` is set.
+    """
     if not is_gated(get(name), options):
         if from_scratch and not may_keep_gates and any(slot.is_gated for slot in slots):
             message = f"try trains '{name}' in ungated blocks, {PLAIN}, but this model's are gated, {GATED}"
@@ -66,8 +71,9 @@ def check_blocks(
 def takes_value(name: str, options: Mapping[str, Any], width: int) -> bool:
     """Whether the activation is gated and may not be of the form f(gate) * value.
 
-    This is always assumed for a custom gated activation, whose form may change later through a buffer or other state.
-    A built-in one is tested at the block's own width, because in a short row a sparse gate is all open or all closed.
+    This is always assumed for a custom gated activation, whose form may change later through a buffer or other state. A
+    built-in one is tested at the block's own width, because on a narrow test input a sparse gate would pass either all
+    channels or none.
     """
     if not is_gated(get(name), options):
         return False
@@ -75,7 +81,10 @@ def takes_value(name: str, options: Mapping[str, Any], width: int) -> bool:
 
 
 def options_in_slot(name: str, options: Mapping[str, Any], slot: Slot, slots: Sequence[Slot]) -> Mapping[str, Any]:
-    """Returns the options, plus the slot's layer index if the activation takes one. `slots` are all the model's."""
+    """Returns the options, plus the slot's layer index if the activation takes one.
+
+    `slots` must list every activation site of the model.
+    """
     numbered = _numbered(name, options)
     if not per_layer(numbered):
         return options

@@ -1,4 +1,4 @@
-"""Lets FSDP2 shard an activation's fp32 coordinates together with 16-bit weights.
+"""Lets FSDP2 shard an activation's fp32 coordinates (see coordinates.py) together with 16-bit weights.
 
 All trainable parameters in an FSDP group must have the same dtype. The coordinates train better in fp32, so they are
 cast down only when `fully_shard` puts them into a group with 16-bit weights.

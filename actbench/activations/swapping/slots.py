@@ -1,7 +1,8 @@
 """Finds the activation sites ("slots") in a model's feed-forward blocks, without knowing the architecture.
 
 An activation is recognised by its behaviour: it is element-wise and non-linear. A feed-forward block is recognised by
-its linear layers: one maps the model's width d to a width F, and the next maps back to d. Poolers and heads do not.
+its linear layers: one maps the model's width d to a width F, and the next maps back to d. Poolers and task heads have
+no such pair of layers.
 """
 
 import contextlib
@@ -45,7 +46,7 @@ class Slot:
     parent: nn.Module
     attribute: str
     width: int | None = None
-    is_gated: bool = False  # the block has a second projection to F, by which it multiplies the activation's output
+    is_gated: bool = False  # the block multiplies the activation's output by a second projection to width F
     matrices: tuple[LinearShape, ...] = ()  # the shapes of the block's linear layers, in order
 
     def get(self) -> Any:
@@ -74,7 +75,7 @@ class Slot:
 
     @property
     def is_set_aside(self) -> bool:
-        """Whether this is the original inside a peft wrapper, which calls an adapter's copy instead."""
+        """Whether the slot is in a module that peft has wrapped and bypasses, calling an adapter's copy instead."""
         return "original_module" in self.name.split(".")
 
     def is_inside(self, others: Iterable["Slot"]) -> bool:
@@ -189,7 +190,7 @@ def some(names: Sequence[str]) -> str:
 def copy_on_cpu(module: nn.Module, dtype: torch.dtype) -> Any:
     """A frozen copy of the module."""
     copied = copy.deepcopy(module).to("cpu", dtype).requires_grad_(False)
-    copied.load_state_dict(module.state_dict())  # has swapped coefficients at full precision, even in a 16-bit model
+    copied.load_state_dict(module.state_dict())  # state dicts hold full-precision coefficients, even in a 16-bit model
     return copied
 
 
@@ -298,7 +299,7 @@ def block_width(matrices: Sequence[LinearShape]) -> int | None:
     widths = []
     for up, down in pairwise(matrices):
         if up.inputs == down.outputs and up.outputs in (down.inputs, 2 * down.inputs):
-            # Non-square layers win over attention's square ones.
+            # Prefer non-square layers, since square ones may be attention projections.
             widths.append((down.inputs != down.outputs, down.inputs))
     return max(widths)[1] if widths else None
 
@@ -312,13 +313,16 @@ def has_gate(matrices: Sequence[LinearShape]) -> bool:
     up = LinearShape(down.outputs, width)
     if LinearShape(down.outputs, 2 * width) in matrices:
         return True
-    if up == down:  # attention may have four more of this shape
+    if up == down:  # square layers: a gated block has three, and attention may add four
         return matrices.count(up) % 4 == 3
     return matrices.count(up) == 2 * matrices.count(down)
 
 
 def _experts(parent: nn.Module) -> list[LinearShape]:
-    """Returns a block's layer shapes if the module stores the weights directly, like stacked experts (E, ., .)."""
+    """Returns a block's layer shapes if the module holds the weights as its own parameters, else an empty list.
+
+    An example is a mixture of E experts, whose weight matrices are stacked into tensors (E, ., .).
+    """
     weights = [weight for weight in parent.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
     stacks = [weight for weight in weights if weight.ndim == 3] or weights  # a stack's biases are (E, .)
     as_in_linear = [LinearShape(weight.shape[-1], weight.shape[-2]) for weight in stacks]

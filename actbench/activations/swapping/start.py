@@ -27,7 +27,7 @@ HEADROOM = 2  # other batches and further training produce larger inputs than th
 ITERATIONS = 40  # iteration limit of a least-squares fit
 QUANTILES = 1024  # number of input quantiles on which a RAF is refined
 TARGET_ERROR = 2e-3  # the search stops at this error, relative to the outputs' standard deviation
-NARROWING_ERROR = 0.02  # above this error, try a range narrower than RADII, although growing inputs would soon leave it
+NARROWING_ERROR = 0.02  # above this error, try a radius below RADII[0], although growing inputs would soon exceed it
 
 
 def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -65,7 +65,9 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
 
 
 def _narrowed(fitted: dict[str, Any], form: Mapping[str, Any], x: Tensor, target: Function) -> dict[str, Any]:
-    """Returns `fitted`, or a fit on just the range of the inputs x (N,) if they are small and `fitted` is too far off.
+    """Refits the RAF on just the range of the inputs x (N,), if they are small and `fitted` is inaccurate on them.
+
+    Returns the options of the better fit.
 
     An error that is small relative to the whole range can exceed the entire output of a squared ReLU on small inputs.
     """
@@ -105,7 +107,7 @@ def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
 
     quantiles = x.sort().values[torch.linspace(0, len(x) - 1, QUANTILES).long()]
     low, high = raf.range
-    # Keeps the fit close where there are no inputs.
+    # A uniform grid keeps the fit close to the target where there are no inputs.
     grid = torch.linspace(low, high, QUANTILES // 8, dtype=torch.float64)
     points = torch.cat([quantiles, grid])
     values, sizes = target(points), [len(raf.numerator), len(raf.denominator)]
@@ -161,7 +163,8 @@ def initialised_by_options(record: SwapRecord, activation: Activation) -> set[st
     for key, value in record.options.items():
         without = dict(record.options)
         del without[key]
-        for options in (without, {**without, key: _another(value)}):  # the value may be the default, or required
+        # Omitting the option is not enough: it may be required, or set to its default value.
+        for options in (without, {**without, key: _another(value)}):
             try:
                 others = trainable(record.model_copy(update={"options": options}).build())
             except BadInput:

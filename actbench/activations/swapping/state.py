@@ -1,8 +1,9 @@
 """Saving and loading of a swapped activation.
 
-Its state dict is an ordinary one: each entry is a floating-point parameter or buffer, with a shape that does not depend
-on the sample. It holds the coefficients under their usual names, their coordinates for an exact resume, and the record.
-The hooks in this module keep these entries consistent.
+The activation's state dict is an ordinary one: each entry is a floating-point parameter or buffer, with a shape that
+does not depend on the sample. It holds the coefficients under their usual names, the reparametrisation in which they
+are trained (coordinates.py; needed to resume exactly), and the record of how the activation was built (record.py). The
+hooks in this module keep these entries consistent.
 
 Do not add or rename keys: peft looks up each key in a saved adapter, including adapters from earlier releases.
 """
@@ -74,7 +75,7 @@ def refuse_code(record: SwapRecord, remedy: str) -> None:
 
 
 def set_record(activation: nn.Module, record: SwapRecord) -> None:
-    """Attaches the record to the activation, and applies the fitted range in it, which depends on the sample."""
+    """Attaches the record to the activation. For a fitted RAF, also sets the range, which depends on the sample."""
     vars(activation)["swap_record"] = record
     with torch.inference_mode(False):
         if record.fitted:
@@ -140,7 +141,7 @@ def _sync_coordinates(coordinates: Coordinates, state: dict[str, Any], prefix: s
     offset = state.setdefault(f"{key}.offset", coordinates.offset.detach())
     if offset.shape != coordinates.origin.shape or offset.is_meta:
         return  # torch reports it
-    if coordinates.basis is None:  # whitening may have failed on this model's sample alone
+    if coordinates.basis is None:  # whitening may have failed for this model, but not for the saved one
         state.pop(f"{key}.basis", None)
     constants = {}
     for name, ours in coordinates.constants().items():

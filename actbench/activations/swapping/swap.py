@@ -1,4 +1,8 @@
-"""Replaces a model's activations, reports the effect, and groups the model's parameters for an optimiser."""
+"""Replaces a model's activations, reports the effect, and groups the model's parameters for an optimiser.
+
+A slot is a module attribute that holds an activation (slots.py). The sample is an optional batch of model inputs, on
+which the new activations are fitted and their effect is measured.
+"""
 
 import warnings
 from collections.abc import Mapping, Sequence
@@ -57,7 +61,11 @@ FROM_SCRATCH = "To train from scratch with the initialisation and learning rate 
 
 @dataclass(frozen=True)
 class Start:
-    """How the new activations are initialised: whether fitted to the old ones, or set up as in `try` at `scale`."""
+    """How the new activations are initialised.
+
+    With `fit`, they are fitted to the old activations. With `from_scratch`, they are set up as in `actbench try`, and
+    scaled by `scale`.
+    """
 
     fit: bool
     from_scratch: bool
@@ -259,7 +267,7 @@ def _build(
     coefficients = list(trainable(activation).values())
     whitens = bool(coefficients) and not start.from_scratch
     prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if whitens else None)
-    if whitens and has_sample:  # even if the sample missed this slot, another rank's sample may not have
+    if whitens and has_sample:  # another rank's sample may have reached this slot, even if this rank's did not
         share_initial_state(activation, record)
     error = relative_error(of_gate(activation)(inputs.clone()), outputs)
     extremes = None if seen is None else (seen.min().item(), seen.max().item())

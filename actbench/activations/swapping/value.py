@@ -76,7 +76,10 @@ class _DeferredGate:
 
 
 def defer_until_value(activation: Activation) -> None:
-    """Makes a new activation take the value. Until then it uses value = 1, so it can be fitted on the gate alone."""
+    """Makes a new activation wait for the block's value.
+
+    Before this call, the activation uses value = 1, so that it can be fitted on the gate alone.
+    """
     activation.__class__ = GateAndValue
 
 

@@ -32,7 +32,10 @@ class Learned:
 
     @torch.no_grad()
     def at(self, x: Tensor) -> Tensor:
-        """Evaluates the activation as a scalar function: at the mean norms of `rows`, and averaged over channels."""
+        """Evaluates the activation as a scalar function, averaged over channels.
+
+        If the activation normalises its input, the norms are fixed at their means over `rows`.
+        """
         return curve(self.module, x.float(), self.rows).double()
 
 

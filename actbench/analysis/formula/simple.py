@@ -24,9 +24,10 @@ FAMILIES = {
 }
 CONSTANTS = "abcd"
 STARTS = [(1.0, b, c, 0.0) for b in (-1.0, 0.0, 1.0) for c in (1.0, -1.0)]  # several starts, since b has local minima
-# Without a limit, a GELU imitates a parabola by constants in the thousands that nearly cancel, and cannot be rounded.
+# Without a limit, the fit can make a GELU imitate a parabola, using constants in the thousands. Such constants nearly
+# cancel, so they cannot be rounded.
 MAX_CONSTANT = 10.0
-DIGITS = 3  # significant digits; the seeds agree on fewer
+DIGITS = 3  # significant digits of each constant; fits to different seeds agree on fewer digits than this
 
 
 @dataclass(frozen=True)
