@@ -93,7 +93,7 @@ class BadInput(ActbenchError):
 
 
 def bad_file(problems: Sequence[Problem], file: object) -> BadInput:
-    """An error for a file that may have many similar problems: lists the first few and counts the rest."""
+    """Returns an error that lists a file's first few problems and counts the rest, since there may be many alike."""
     more = len(problems) - MAX_FILE_PROBLEMS
     rest = [Problem(f"and {more} more problems", where=str(file))] if more > 0 else []
     return BadInput([*problems[:MAX_FILE_PROBLEMS], *rest])

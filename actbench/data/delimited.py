@@ -71,8 +71,8 @@ def _find_header(path: Path, separators: str, titled: bool) -> tuple[int, str]:
 def _is_quoted_tsv(path: Path, doubled: bool) -> bool:
     """Whether a TSV file uses CSV quoting, like the output of pandas and spreadsheets. GLUE's files do not.
 
-    A program that quotes fields doubles every quote inside them, so a lone quote inside a field means that quotes are
-    ordinary text. A file that begins with a quote is quoted, because no published file begins with one.
+    CSV quoting doubles every quote character inside a field, so an undoubled one shows that the file does not use it.
+    A file that begins with a quote character is assumed to use CSV quoting, because no published dataset begins so.
     """
     escaped_quote = '""""' if doubled else '""'
     for number, line in enumerate(read_lines(path)):

@@ -87,7 +87,7 @@ def read_rows(
 
     only: the name of the column to read, if the caller needs just one.
     names: the column names for a table without a header. Names read from a header are converted to lower case.
-    doubled: the file is a published one in which the quotes in the text are already doubled.
+    doubled: the texts themselves contain doubled quote characters, as in the published QQP files.
     titled: the table has several columns, so a line with a single cell above the header is skipped as a title.
 
     Raises BadInput, with the line number, if the file cannot be read.
@@ -95,7 +95,7 @@ def read_rows(
     kind = kind_of(path)
     if kind.startswith(JSON):
         return json_rows(path, only)
-    if kind.startswith(COLUMNS):  # a .parquet.gz is compressed inside
+    if kind.startswith(COLUMNS):  # a .parquet.gz is an ordinary Parquet file that uses gzip internally
         return _arrow_rows(path, only)
     rows = read_fields(path, is_csv=kind.startswith(".csv"), doubled=doubled, titled=titled)
     return _table_rows(path, rows, names)
@@ -161,7 +161,7 @@ def text_of(values: Mapping[str, Any], name: str) -> str:
 def json_rows(path: Path, only: str | None) -> Iterator[Row]:
     """Yields the objects of a JSON Lines file or a JSON array, or a single multi-line object.
 
-    A file that is one array of strings has the single column `only`.
+    If the file is an array of strings, each string becomes a row with one column, whose name is given by `only`.
     """
     is_first = True
     lines = read_lines(path)

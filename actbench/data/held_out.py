@@ -19,9 +19,10 @@ import numpy as np
 
 NGRAM = 128  # bytes without white space (about 28 words), too long to match by chance. Must be a power of two
 BOILERPLATE = 10  # an n-gram that occurs more often than this is boilerplate, such as a licence or a footer
-MAX_BOILERPLATE = 0.5  # fraction of the held-out data. Above it, the matches count as duplicates after all
+MAX_BOILERPLATE = 0.5  # if boilerplate exceeds this fraction of the held-out data, it counts as copied text
 MIN_SENTENCE = 24  # bytes without white space. Shorter sentences match by chance
-# Unrelated documents share many sentences, such as lines of code. A larger fraction indicates a shuffled copy.
+# Even unrelated documents share many sentences, such as lines of code. Shared sentences indicate a shuffled copy only
+# if they make up more than this fraction of the held-out data.
 TOLERATED_SENTENCES = 0.3
 
 _WORD = 8  # bytes that are hashed as one number
@@ -61,8 +62,8 @@ class HeldOutText:
     """An index of held-out documents that records which of their parts occur in training data.
 
     Each document is cut into n-grams, which are searched for at every position of the training data. A document that is
-    shorter than an n-gram matches if it is a whole training document, or if several short documents occur in the same
-    order in both sets.
+    shorter than an n-gram matches if it equals a whole training document. Short documents are also concatenated into
+    n-grams, so several of them match if they occur in the same order in the training data.
 
     Shuffling a document's lines breaks its n-grams, so sentences are matched too.
     """
@@ -132,7 +133,7 @@ class HeldOutText:
 
     @property
     def n_copied_documents(self) -> int:
-        """The number of documents that the last search found in full, among those at least one n-gram long."""
+        """The number of documents that the last search found in full. Documents shorter than an n-gram are excluded."""
         n_missing_before = np.append(0, np.cumsum(~self._is_found[self._in_order]))
         first, last = n_missing_before[self._spans].T
         return int((first == last).sum())
@@ -140,7 +141,8 @@ class HeldOutText:
     def removed_from(self, read: Callable[[], Documents]) -> Iterator[Iterator[str]]:
         """Yields the training documents without the held-out passages that the last search found.
 
-        `read` is called twice. A copy may continue in the next document, so one reader has to run ahead of the other.
+        `read` is called twice. A copied passage may continue in the next document, so the pass that finds the copies
+        has to run ahead of the pass that removes them.
         """
         coverage = self._coverage(map(_normalised, chain.from_iterable(read())))
         flags = bytearray()
@@ -232,7 +234,7 @@ def _without(block: str, is_copied: np.ndarray) -> str:
 
 
 def _append_hashes(hashes: "array[int]", text: bytes) -> bytes:
-    """Appends the polynomial hash of each NGRAM bytes of the text, and returns the bytes that are left over."""
+    """Appends the polynomial hash of each non-overlapping n-gram of the text, and returns the leftover bytes."""
     n_whole = len(text) - len(text) % NGRAM
     if n_whole:
         words = np.frombuffer(text[:n_whole], "<u8").reshape(-1, NGRAM // _WORD)
@@ -260,7 +262,7 @@ def _mixed(words: np.ndarray) -> np.ndarray:
 
 
 def _overlapping_chunks(texts: Iterable[bytes]) -> Iterator[bytes]:
-    """Joins short texts and divides long ones. Every n-gram of the joined texts is in exactly one chunk."""
+    """Concatenates the texts and yields them in chunks, which overlap so that every n-gram is in exactly one chunk."""
     pending = bytearray()
     for text in texts:
         pending += text

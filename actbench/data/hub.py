@@ -20,7 +20,8 @@ from actbench.messages import log
 
 TIMEOUT_S = 10.0
 COMMIT = r"[0-9a-f]{40}"
-# Matched by name: depending on its version, the client raises its own errors, its HTTP library's or the system's.
+# Exceptions are matched by class name, because they come from the hub client, its HTTP library or the operating system,
+# depending on the client's version.
 _NO_CONNECTION = {
     *("OfflineModeIsEnabled", "LocalEntryNotFoundError", "ConnectionError", "ConnectError"),
     *("TimeoutException", "TimeoutError"),
@@ -128,8 +129,9 @@ def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: A
             for blocks in split_blocks(as_lines(_texts(corpus, rows), blank), marks):
                 yield Document(_reporting_errors(corpus, blocks), None)  # reading cannot resume inside joined lines
             return
-        # A stream and a local copy have incompatible states, so after a switch the rows are read again and skipped.
-        # `rows.skip` would give them a third kind of state.
+        # A streamed dataset and a local copy have incompatible state dicts. After a switch from one to the other,
+        # reading therefore restarts and discards the rows already seen. `rows.skip` is avoided, because its state dict
+        # has yet another format.
         n_skipped = 0 if is_streamed == was_streamed else n_read
         if n_read and not n_skipped:
             rows.load_state_dict(state)
@@ -199,7 +201,8 @@ def _unusable(corpus: HubCorpus, error: Exception) -> BadInput:
 def unusable(error: Exception, where: str, revision: str | None, key: str, hint: str) -> BadInput:
     """Converts any error of the hub's client to a BadInput, or to an Unreachable if there is no connection."""
     names = _class_names(error)
-    # This is a kind of RepositoryNotFoundError, and the libraries wrap it in errors of their own.
+    # GatedRepoError is checked first, because it is a subclass of RepositoryNotFoundError. The libraries may wrap it in
+    # an error of their own, so the cause is checked too.
     if "GatedRepoError" in names | _class_names(error.__cause__):
         hint = "ask for access on its page on the hub, then set HF_TOKEN or run: hf auth login"
         return BadInput(Problem("is gated", where, key, hint))

@@ -1,4 +1,7 @@
-"""Evaluates finished runs. Each result is stored as a run, identified by a hash of its inputs."""
+"""Evaluates finished runs. Each result is stored as a run of its own, whose parent is the evaluated run.
+
+A result is identified by a hash of its identity: a dictionary of everything that the result depends on.
+"""
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -41,7 +44,7 @@ class MeasuredSections(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Result:
-    """A run's summary, further sections of its run.json, and its files by name: text, or JSON data."""
+    """The outcome of a measurement. `record` goes into run.json, and `files` maps file names to text or JSON data."""
 
     summary: Summary
     record: MeasuredSections = field(default_factory=MeasuredSections)

@@ -145,7 +145,7 @@ def with_head(encoder: Bert | Gpt, recipe: Recipe, task: Task, seed: int) -> Fin
     section = recipe.model
     if isinstance(encoder, Gpt):
         classifier = Classifier(section.d_model, task.n_classes, dropout=0.0, bias=False)
-        # A GPT has a few outlier features, which random weights would turn into noise that takes long to train away.
+        # A GPT has a few outlier features. Random head weights would turn them into noise that is slow to train away.
         nn.init.zeros_(classifier.dense.weight)
         return GptClassifier(encoder, classifier)
     if task.kind == "spans":
@@ -165,7 +165,7 @@ def check_reads_text(run: Run) -> None:
 
 
 def _untrained(run: Run, vocab_size: int, length: int) -> Bert | Gpt:
-    """Builds the run's model. Its activations are initialised as they were in the run, so that plots can show that."""
+    """Builds the run's model. Its activations start as they did in the run, so plots can show their initial shape."""
     model = skeleton(recipe_of(run).model, vocab_size, length)
     if any(SEEDED in code.split(TAG) for code in run.info.get("code", {}).values()):
         seed_activations(model, run.recipe.seed)

@@ -57,7 +57,7 @@ def _metric(name: str, predictions: np.ndarray, labels: np.ndarray) -> float:
 
 
 def _matthews(predictions: np.ndarray, labels: np.ndarray) -> float:
-    """Returns Matthews' correlation for any number of classes: that of the one-hot vectors (Gorodkin 2004)."""
+    """Returns the multi-class Matthews correlation: the correlation between the one-hot vectors (Gorodkin 2004)."""
     classes = np.arange(1 + max(predictions.max(), labels.max()))
     x, y = (side[:, None] == classes for side in (predictions, labels))  # (N, classes)
     x, y = x - x.mean(0), y - y.mean(0)
@@ -70,7 +70,10 @@ def _f1(predicted: np.ndarray, actual: np.ndarray) -> float:
 
 
 def _is_constant(values: np.ndarray) -> bool:
-    """Returns whether the values differ only by rounding. Values computed in bf16 end in 16 zero bits as fp32."""
+    """Returns whether the values differ only by rounding.
+
+    Values computed in bf16 get a larger tolerance. They are recognised by their low 16 bits, which are zero in fp32.
+    """
     is_bf16 = not (values.astype(np.float32).view(np.uint32) & 0xFFFF).any()
     return bool(np.ptp(values) <= (BF16_ROUNDING if is_bf16 else ROUNDING) * np.abs(values).max())
 

@@ -47,9 +47,9 @@ def likelihood(
 ) -> Likelihood:
     """Returns the summed negative log-likelihood, with dropout off. Tokens count equally regardless of batching.
 
-    Several processes can share the work, and their results add up to the result for all batches. A process that is one
-    batch short repeats another's batch at the end, without counting it. It calls `before_repeat` first, so that hooks
-    can stop counting too.
+    Several processes can share the work, and their results add up to the result for all batches. If the batches do not
+    divide evenly, a process with one batch fewer than the others also runs the last batch, but does not count it. It
+    calls `before_repeat` first, so that hooks can ignore that batch too.
     """
     device, was_training = next(model.parameters()).device, model.training
     model.eval()
@@ -150,7 +150,7 @@ def plan_perplexity(
 
 
 def _scores_remainder(text: Text) -> bool:
-    """Whether a GPT is scored on files so short that the tokens after the last full sequence must be scored too."""
+    """Whether to score the tokens after the last full sequence too. This is done only for a GPT on short files."""
     if not text.files or text.parent.recipe.model.family != "gpt":
         return False
     assert text.length is not None
@@ -178,7 +178,7 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
     The computation is in fp32, so that the result depends on neither the batch size nor the machine's low-precision
     arithmetic.
     """
-    assert text.length is not None  # the plan has chosen it
+    assert text.length is not None  # set by `plan_perplexity`
     sequences, tokens = text.sequences()
     tokenizer = load_tokenizer_once(text.parent.file(TOKENIZER))
     unknown = unknown_share(tokenizer, tokens.ids, tokens.n_bytes)

@@ -29,7 +29,7 @@ from actbench.nn.bert import Finetuned
 from actbench.store import Run
 
 BATCH_SIZE = 64
-CACHED_SETS = 8  # sets of encoded examples to cache: two per run, plus the evaluation sets that runs share
+CACHED_SETS = 8  # encoded datasets to cache: two per fine-tuning run, plus the evaluation sets that runs share
 
 _encode, _windows_of = lru_cache(CACHED_SETS)(encode), lru_cache(CACHED_SETS)(windows_of)
 
@@ -123,9 +123,9 @@ def score_outputs(
 def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_length: int) -> list[Span]:
     """Returns the model's best span for each of the Q questions.
 
-    A span's score is its start logit plus its end logit. It has at most `max_length` tokens, and both ends are among
-    the top `n_best` of the window's context. The no-answer score is the minimum [CLS] score over the windows (Devlin
-    et al. 2019).
+    A span's score is its start logit plus its end logit. A candidate span has at most `max_length` tokens, and its
+    start and end logits are each among the `n_best` highest in the window's context. The no-answer score is the minimum
+    [CLS] score over the windows (Devlin et al. 2019).
     """
     Q = len(windows.questions)
     texts, best, null = [""] * Q, np.full(Q, -np.inf), np.full(Q, np.inf)
@@ -148,7 +148,8 @@ def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_
 def choose_threshold(questions: Sequence[Question], spans: Sequence[Span]) -> float:
     """Returns the no-answer threshold on `null_margin` that maximises F1 on these questions.
 
-    It lies halfway between two questions' margins, or 1 beyond the outermost. Ties go to the lowest threshold.
+    The candidates are the midpoints between consecutive margins, the smallest margin minus 1, and the largest plus 1.
+    Ties go to the lowest threshold.
     """
     order = np.argsort([span.null_margin for span in spans], kind="stable")
     margins = np.array([spans[i].null_margin for i in order])

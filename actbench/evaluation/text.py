@@ -50,7 +50,7 @@ class Text:
     """The corpus that `parent` is evaluated on: the given files or, without files, its own held-out documents.
 
     `literal_end` says whether an end-of-text token spelt out in the files is read as ordinary text. `length` is the
-    number of tokens per sequence. For both, None means the setting of training.
+    number of tokens per sequence. If either is None, the value used in training applies.
     """
 
     parent: Run
@@ -86,7 +86,7 @@ class Text:
 
     @property
     def other_length(self) -> dict[str, int]:
-        """The sequence length, as an entry of an identity. Empty if it is the default, the training length."""
+        """The entry for the sequence length in an evaluation's identity. Empty if it equals the training length."""
         if self.length is None or self.length == self.parent.recipe.batch.length:
             return {}
         return {"length": self.length}
@@ -223,7 +223,10 @@ def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
 
 
 def lossy_identity(run: Run) -> dict[str, str]:
-    """Returns an identity entry that prevents reusing stored results that gave bits per byte for a lossy tokenizer."""
+    """Returns an extra entry for an evaluation's identity if the run is a GPT with a lossy tokenizer.
+
+    Bits per byte are not valid for such a tokenizer. The entry prevents reusing stored results that report them.
+    """
     is_lossy = run.recipe.model.family == "gpt" and may_lose_text(load_tokenizer_once(run.file(TOKENIZER)))
     return {"bits_per_byte": "only of a whole text"} if is_lossy else {}
 

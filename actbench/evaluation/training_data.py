@@ -118,7 +118,7 @@ def held_out_files(source: Mapping[str, Any]) -> tuple[int, ...]:
 
 
 def share_in_files(run: Run, source: Mapping[str, Any]) -> float | None:
-    """Estimates `trained_share` from file hashes, for a run whose tokens are gone. None if no file is in common."""
+    """Estimates `trained_share` from file hashes if the run's tokens are unavailable. None if no file is shared."""
     sizes = {file["sha256"]: Path(file["path"]).stat().st_size for file in source.get("files", ())}
     n_trained = sum(sizes[sha256] for sha256 in sizes.keys() & texts_of(run))
     return n_trained / sum(sizes.values()) if n_trained else None

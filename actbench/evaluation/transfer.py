@@ -228,7 +228,8 @@ def _outputs(
 ) -> tuple[EncodedExamples, list[np.ndarray]]:
     """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
     settings = settings_of(run)
-    if _was_tuned_on_table(run) and run.summary.get("truncated", {}).get("train") == 0:  # it saw whole examples
+    # If no training example was truncated, allow the model's full length, so that it sees whole examples here too.
+    if _was_tuned_on_table(run) and run.summary.get("truncated", {}).get("train") == 0:
         settings = settings.model_copy(update={"length": run.recipe.finetuning_length})
     encoded = encode_examples(run, settings, examples, cached=False)  # no other run would reuse the encoding
     warn_of_texts(name, run, examples, encoded)

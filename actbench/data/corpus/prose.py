@@ -1,6 +1,6 @@
 """Finds English prose in Python sources: docstrings and comments, without code, markup or licences.
 
-The filter prefers losing a good paragraph to keeping a bad one.
+The filter favours precision over recall: it would rather drop a good paragraph than keep a bad one.
 """
 
 import ast
@@ -14,8 +14,9 @@ from typing import Any
 FILTER_VERSION = 1  # increment with every change that alters the built-in corpus
 MIN_PARAGRAPH = 50  # characters
 
-# Comment blocks and docstrings start a line. Other comments and strings are matched so that a quote in a comment and a
-# hash in a string are not misread. A parser is ten times slower, and misses documentation passed to a function.
+# `_TOKEN` captures the comment blocks and docstrings that begin at the start of a line. It also consumes all other
+# comments and strings, so that a quote in a comment or a `#` in a string is not misread. Using a parser instead would
+# be ten times slower, and would miss documentation that is passed to a function as an argument.
 _IN_TRIPLE_QUOTES = r'"""[^"\\]*(?:(?:\\.|"(?!""))[^"\\]*)*"""'
 _TRIPLE_QUOTED = _IN_TRIPLE_QUOTES + "|" + _IN_TRIPLE_QUOTES.replace('"', "'")
 _TOKEN = re.compile(
@@ -75,8 +76,8 @@ _END = re.compile(r"[.!?][\"')]?$")
 def texts_in(source: str) -> Iterator[str]:
     """Yields the docstrings and comment blocks of Python `source`.
 
-    A docstring is any triple-quoted string that starts a line: a module's, a class's, a function's, an attribute's, or
-    one that is handed to a function which attaches it to compiled code.
+    Any triple-quoted string at the start of a line counts as a docstring. This covers modules, classes, functions and
+    attributes, and also strings that are passed to a function in order to document compiled code.
     """
     for match in _TOKEN.finditer(source):
         if comments := match["comments"]:

@@ -1,8 +1,9 @@
 """Stores a corpus on disk while it is being packed, as a stream of documents in shards of several megabytes.
 
 A shard is a set of files with the same number: .json, .text and .index, plus .tokens and .counts once it is tokenised.
-Each set has a checksum, so an interrupted command resumes after the last complete, undamaged shard. Documents are
-streamed in blocks, so a long document is never fully in memory.
+The files have checksums, so an interrupted command resumes after the last complete, undamaged shard. Documents are
+streamed in blocks, so a long document is never fully in memory. A document's rank is a number, derived from a hash of
+its text, that decides whether it is held out (see split.py).
 """
 
 from __future__ import annotations
@@ -37,9 +38,10 @@ from actbench.errors import BadInput, Problem, RunFailed
 from actbench.messages import NOTICE, log
 from actbench.store.atomic import write_bytes, write_json
 
-SHARD_BYTES = 16 << 20  # a shard ends with the document that reaches this much text
+SHARD_BYTES = 16 << 20  # a shard is closed after the document that brings its text to this size
 TOKENIZER_BYTES = 64 << 20  # a tokenizer is trained on about this much text
-# With `max_tokens`, a document is truncated at the larger of these two limits. Nearly every book is below the first.
+# With `max_tokens`, a document is truncated to max(DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN * max_tokens) characters.
+# Nearly every book is shorter than DOCUMENT_CHARACTERS.
 DOCUMENT_CHARACTERS, CHARACTERS_PER_TOKEN = 4_000_000, 32
 PROGRESS_S = 10.0  # seconds between two messages
 
@@ -65,7 +67,7 @@ class ShardedCorpus:
     jobs: int
     document_characters: int | None = None  # None: DOCUMENT_CHARACTERS
     folder: Path = Path()
-    cut_size: int = 0  # long documents are cut to about this size; 0: they stay whole
+    cut_size: int = 0  # long documents are cut into chunks of about this many characters; 0 leaves them whole
     threshold: float = -math.inf
     shards: list[Shard] = field(default_factory=list)
     index: np.ndarray = field(init=False)
@@ -98,8 +100,8 @@ class ShardedCorpus:
     def read(self, tokenizer: Tokenizer | None = None) -> None:
         """Reads the documents into shards, and tokenises them if a tokenizer is given.
 
-        With `max_tokens`, reading stops after the document that reaches that many training tokens. Without a tokenizer,
-        tokens cannot be counted, so it stops after the shard that provides enough data to train the tokenizer.
+        With `max_tokens`, reading stops once the training documents contain that many tokens. Tokens cannot be counted
+        without a tokenizer, so in that case reading stops once the shards contain enough text to train one.
         """
         missing = math.inf  # tokens, or bytes without a tokenizer
         if self.max_tokens:
@@ -179,7 +181,8 @@ class ShardedCorpus:
         if not len(ranks):
             raise BadInput(Problem("holds no text", name, self.key))
         self.threshold = split.default_threshold(ranks, self.fraction)
-        # `max_tokens` was counted with `fraction` as the threshold, so that is fixed unless the documents are cut.
+        # `read` counted the training tokens with `fraction` as the threshold. With `max_tokens`, the threshold may
+        # therefore be moved only if the documents have been cut into chunks.
         may_move = (self.max_tokens is None or self.cut_size > 0) and ranks.min() < ranks.max() < 1
         if may_move and not split.is_near(self.held_out_share, self.fraction):
             self.threshold = split.nearest_threshold(ranks, sizes, self.fraction)
@@ -217,7 +220,7 @@ class ShardedCorpus:
             log.warning(f"{share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
 
     def texts(self) -> Iterator[Iterator[str]]:
-        """Yields the shards' documents as blocks."""
+        """Yields the documents of all shards, each as an iterator over blocks of text."""
         return chain.from_iterable(shard.texts() for shard in self.shards)
 
     def texts_of_split(self, *, held_out: bool) -> Iterator[Iterator[str]]:
@@ -248,7 +251,7 @@ class ShardedCorpus:
         return digest.hexdigest()
 
     def split_sha256(self) -> str | None:
-        """Hashes which documents are held out. Returns None if their hashes and `fraction` alone determine that."""
+        """Returns a hash of the `held_out` mask, or None if the mask follows from the texts and `fraction` alone."""
         hashes = self.index["rank"] % 1
         is_default = np.array_equal(self.held_out, hashes < split.default_threshold(hashes, self.fraction))
         return None if is_default else hashlib.sha256(self.held_out.tobytes()).hexdigest()

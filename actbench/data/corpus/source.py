@@ -37,7 +37,7 @@ class Source:
 
     name: for messages.
     key: JSON data; sources with equal keys have the same documents in the same order.
-    facts: JSON data for the manifest.
+    facts: JSON metadata for the manifest.
     documents: yields the documents after the given position, or all of them for None. May raise BadInput.
     held_out: for text files, the indices of the validation files.
     marks: the strings at which the texts are split into documents.
@@ -58,7 +58,7 @@ class Source:
         return _cached_any([self.key, "returns"], answers)
 
     def has_marks(self, marks: Sequence[str]) -> bool:
-        """Returns whether any document contains one of the end marks. Cached, because it reads the corpus."""
+        """Returns whether any document contains one of the strings `marks`. Cached, because it reads the corpus."""
         answers = (has_mark(block, marks) for block in self._blocks())
         return _cached_any([self.key, "marks", marks], answers)
 

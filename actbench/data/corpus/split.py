@@ -12,7 +12,8 @@ from functools import partial
 
 import numpy as np
 
-# The held-out fraction may miss the requested one by this factor, and the training data may shrink by this factor.
+# The held-out fraction may be larger or smaller than requested by up to this factor. The training fraction may be
+# smaller than requested by up to the same factor.
 TOLERANCE = 2
 
 text_hash = partial(hashlib.blake2b, digest_size=6, key=b"actbench split")
@@ -21,7 +22,7 @@ text_hash = partial(hashlib.blake2b, digest_size=6, key=b"actbench split")
 def rank(digest: hashlib.blake2b, held_out: bool | None = None) -> float:
     """Returns the rank for a `text_hash`, which is uniform in [0, 1).
 
-    If the corpus has validation files, `held_out` moves the rank below 0 or above 1, so that it decides the split.
+    If the corpus has validation files, `held_out` overrides the hash: True shifts the rank below 0, and False above 1.
     """
     uniform = int.from_bytes(digest.digest(), "big") / 2**48
     if held_out is None:
@@ -42,7 +43,7 @@ def is_near(share: float, fraction: float) -> bool:
 
 
 def default_threshold(ranks: np.ndarray, fraction: float) -> float:
-    """Returns the fraction itself as the threshold, or a higher one if that would hold out no document."""
+    """Returns `fraction` as the threshold, raised if necessary so that at least one document is held out."""
     if (ranks < fraction).any():
         return fraction
     return _just_above(ranks.min())
@@ -53,7 +54,7 @@ def nearest_threshold(ranks: np.ndarray, sizes: np.ndarray, fraction: float) -> 
     distinct_ranks, positions = np.unique(ranks, return_inverse=True)
     size_by_rank = np.bincount(positions, sizes)
     shares = np.cumsum(size_by_rank)[:-1] / sizes.sum()  # without the last, which would hold out everything
-    errors = np.abs(np.log(shares / fraction))  # half the fraction is as far off as twice the fraction
+    errors = np.abs(np.log(shares / fraction))  # on a log scale, half and twice the fraction are equally far off
     return _just_above(distinct_ranks[errors.argmin()])
 
 

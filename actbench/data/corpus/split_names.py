@@ -5,7 +5,7 @@ file or a subfolder) is held out if
 
 1. its name mentions a split other than training,
 2. the folder has a training entry with a matching name, and
-3. split names are common in the folder, or this name cannot be a title.
+3. many of the folder's entries mention a split, or the name is too specific to be a title (such as valid.txt).
 
 Names only decide what is held out. decontamination.py checks by content whether the training files repeat that data.
 """
@@ -21,7 +21,7 @@ from typing import NamedTuple
 from actbench.data.file_formats import EXTENSIONS
 from actbench.errors import BadInput, Problem
 
-NAMED_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
+NAMED_SHARE = 0.25  # split names are taken for titles if less than this fraction of a folder's entries has one
 FEW = 8  # with at most this many entries, a name that mentions validation is not taken for a title
 TRAINING = "tra"  # a split is identified by its first three letters, which all spellings share
 VALIDATION = ("val", "hel", "hol")
@@ -36,7 +36,10 @@ _NUMBERING = re.compile(r"\..*|[0-9a-f]{16}|-of-|\d+[kmb]?|part|shard|chunk|[-_ 
 
 
 class Mention(NamedTuple):
-    """A split in an entry's name. news_valid_en.txt has the split "val", the prefix "news_" and the suffix "en"."""
+    """An occurrence of a split's name in the name of a file or folder.
+
+    For example, news_valid_en.txt has the split "val", the prefix "news_" and the suffix "en".
+    """
 
     entry: Path
     split: str
@@ -50,14 +53,14 @@ class Mention(NamedTuple):
 
 
 class Folder(NamedTuple):
-    """The entries of one folder that their names mark as held out, or as a concatenation of splits."""
+    """The entries of one folder whose names show that they are held out, or that they concatenate several splits."""
 
     held_out: set[Path]  # by the three rules in the module's docstring
     joined: set[Path]  # like train_valid.txt
 
 
 def validation_files(paths: Sequence[Path]) -> tuple[int, ...]:
-    """Returns the indices of the files that are held out because of their name, or that of a folder above them."""
+    """Returns the indices of the files that are held out because of their own name or a parent folder's name."""
     held_out: set[Path] = set()
     for folder in _folders_of(paths):
         held_out |= folder.held_out
@@ -95,7 +98,8 @@ def check_none_is_missed(paths: Sequence[Path]) -> None:
 def _is_for_validation(entry: Path, entries: set[Path]) -> bool:
     """Whether a name indicates validation data even without a matching training file.
 
-    Among many entries, only valid.txt or val.jsonl does. Among at most FEW entries, so do books_val and test.txt.
+    With more than FEW entries, only names like valid.txt and val.jsonl qualify. With at most FEW entries, names like
+    books_val and test.txt qualify too.
     """
     if len(entries) > FEW:
         stem, _, extension = entry.name.partition(".")
@@ -178,7 +182,7 @@ def _with_training_match(mentions: list[Mention], training: list[Mention]) -> se
 def _cannot_be_a_title(entry: Path, entries: set[Path]) -> bool:
     """Whether a name indicates a split even among many other files.
 
-    Names like val.py, or validation.txt beside training.txt, do not, because they may be ordinary documents.
+    This is false for val.py, and for validation.txt beside training.txt, because these may be ordinary documents.
     """
     stem = entry.name.partition(".")[0]
     if stem == "valid":

@@ -100,7 +100,7 @@ class Task:
 
     @property
     def headline(self) -> str:
-        """The main metric, for early stopping and tables: the first metric for span tasks, and otherwise the mean."""
+        """The main metric, for early stopping and tables: the mean of the metrics or, for span tasks, the first one."""
         return self.metrics[0] if len(self.metrics) == 1 or self.kind == "spans" else MEAN
 
 
@@ -121,9 +121,9 @@ class TaskData(Generic[E]):
 def task_data(
     task: Task, splits: dict[str, list[E]], official: Mapping[str, int], facts: dict[str, Any], tolerance: float = 0
 ) -> TaskData[E]:
-    """Builds the TaskData, with facts per split.
+    """Builds the TaskData, and adds each split's size and hash to the metadata `facts`.
 
-    A split is marked as a subset if the fraction of its official rows that are missing exceeds `tolerance`.
+    A split is marked as a subset if it lacks more than a fraction `tolerance` of its `official` number of rows.
     """
     for split, examples in splits.items():
         rows = {"rows": len(examples), "official_rows": official[split], "examples_sha256": digest(examples)}
@@ -134,7 +134,7 @@ def task_data(
 
 
 def digest(examples: Iterable[AnyExample]) -> str:
-    """Returns the examples' sha256 in hexadecimal, the same for files and the hub."""
+    """Returns the examples' sha256 in hexadecimal. It is the same whether they were read from files or from the hub."""
     total = hashlib.sha256()
     for example in examples:
         total.update(repr(example.content()).encode() + b"\n")

@@ -36,7 +36,10 @@ _PAD_TO_MULTIPLE_OF = 8  # suits a GPU's tensor cores, and leaves fewer distinct
 
 @dataclass(frozen=True)
 class Layout:
-    """The special tokens of an input: `cls` a `sep`, or `cls` a `between` b `sep`. `second` is the token type of b."""
+    """The ids of the special tokens around the texts A and B of an input.
+
+    A single text is laid out as `cls A sep`, and a pair as `cls A between B sep`. `second` is the token type of B.
+    """
 
     cls: int
     sep: int
@@ -174,9 +177,9 @@ def windows_of(
 ) -> Windows:
     """Cuts the questions' contexts into windows of at most `length` tokens. Raises BadInput like `encoder_tokenizer`.
 
-    The stride is `doc_stride` tokens, as in BERT (Devlin et al. 2019), capped at half a window's context tokens so that
-    an answer cut off by one window is complete in the next. Questions are truncated to `max_query_length` tokens, and
-    to half the window.
+    The stride is `doc_stride` tokens, as in BERT (Devlin et al. 2019). It is capped at half of the context tokens that
+    fit in a window, so that an answer cut off by one window is complete in the next. Questions are truncated to
+    `max_query_length` tokens or to half the window, whichever is shorter.
     """
     tokenizer, layout = encoder_tokenizer(tokenizer_file)
     queries = _tokenised(tokenizer, [question.text for question in questions])

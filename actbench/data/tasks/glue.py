@@ -20,7 +20,7 @@ from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.files import no_folder
 
 HUB_DATASET = "nyu-mll/glue"
-TOLERANCE = 0.0025  # fraction of QQP's rows: releases differ slightly, and a tab or newline in a text breaks some rows
+TOLERANCE = 0.0025  # fraction of QQP's rows that may be lost: releases differ, and tabs or newlines break some rows
 
 
 NLI = ("entailment", "neutral", "contradiction")
@@ -175,7 +175,7 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
 
 
 def _suggest_table(problem: Problem) -> Problem:
-    """Adds a hint about `finetune table` to a problem with columns or labels that are not GLUE's."""
+    """Adds a hint to use `finetune table` if the problem is that the columns or labels are not GLUE's."""
     if problem.kind != "other table":
         return problem
     hints = (problem.hint, "for your own data, use `finetune table`")
@@ -357,7 +357,7 @@ def _diagnostic_files(data: Path) -> list[Path]:
 
 
 def _test_row(layout: Layout, row: Row) -> tuple[str, Example]:
-    """Returns a test row's index, which QQP calls id and the hub idx, and its texts."""
+    """Returns a test row's index and texts. The index column is named `id` in QQP, and `idx` on the hub."""
     choices = []
     for text_columns in (layout.texts, layout.hub_texts):
         choices += [(index_column, *text_columns) for index_column in ("index", "id", "idx")]

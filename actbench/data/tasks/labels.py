@@ -24,7 +24,7 @@ Cell = tuple[str, str]  # a label's raw text, and its location in the file
 
 
 def parse_number(text: str) -> float | None:
-    """Returns the finite number that a text spells, also as a spreadsheet does (0,75 or 7.5E-01); or else None."""
+    """Parses a finite number, or returns None. Accepts spreadsheet formats such as 0,75 and 7.5E-01."""
     text = text.strip().replace("\N{MINUS SIGN}", "-")
     if not NUMBER.fullmatch(text):
         return None
@@ -54,7 +54,7 @@ class Labels:
         return float(self._indices[_key(text)])
 
     def written(self, prediction: float) -> str:
-        """Returns a predicted class by its name, or a score in the table's unit."""
+        """Formats a prediction as a class name, or as a score on the table's original scale."""
         return self.classes[int(prediction)] if self.classes else f"{self.mean + self.sd * prediction:.7g}"
 
     @cached_property
@@ -98,7 +98,10 @@ def check_placeholders(cells: Sequence[Cell]) -> None:
 
 
 def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
-    """Infers whether the labels are classes or scores. Raises BadInput if they suggest gaps or the wrong column."""
+    """Infers whether the labels are classes or scores.
+
+    Raises BadInput if that is ambiguous, or if the labels suggest missing values, typos or the wrong column.
+    """
     parsed = {cell: parse_number(cell[0]) for cell in cells}
     words = [cell for cell, number in parsed.items() if number is None]
     numbers = {cell: number for cell, number in parsed.items() if number is not None}

@@ -15,7 +15,8 @@ from actbench.data.tasks.base import HELD_OUT_EVERY, AnyExample, E, TaskData, di
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
 
-# A complete official training set is kept if it contains at most this fraction of the evaluation rows (CoLA: 1.5%).
+# A complete official training set is left unchanged if at most this fraction of the evaluation rows occurs in it.
+# CoLA's overlap is 1.5%.
 PUBLISHED_OVERLAP = 0.02
 COMPLETE = 0.0025  # the fraction of rows by which the releases of an official set differ
 TRAINED_ROWS = "trained_rows.bin"  # the hashes of a fine-tuned run's training rows, if it keeps its weights
@@ -78,7 +79,7 @@ def _with_splits(data: TaskData[E], splits: Mapping[str, Sequence[E]]) -> TaskDa
         of_split = facts["splits"][split]
         of_split["overlapping_rows"] = of_split["rows"] - len(examples)
         of_split["rows"] = len(examples)
-        content = of_split["examples_sha256"] + digest(examples)  # a table's hash also covers what its labels mean
+        content = of_split["examples_sha256"] + digest(examples)  # a table's old hash also covers its label mapping
         of_split["examples_sha256"] = hashlib.sha256(content.encode()).hexdigest()
         if len(examples) < of_split.get("official_rows", 0) and split not in facts["subset_splits"]:
             facts["subset"] = True

@@ -32,7 +32,10 @@ TASKS: dict[str, Task] = {
         Task("probe_shuffle", "classification", ("intact", "shuffled"), ("accuracy",), stand_in=True),
     )
 }
-"""The tasks by name, in the formats of CoLA, RTE, STS-B and CoLA. A small model learns probe_shuffle fastest."""
+"""The tasks by name. probe_swap and probe_shuffle have CoLA's format, probe_order RTE's, and probe_overlap STS-B's.
+
+A small model learns probe_shuffle fastest.
+"""
 
 HOW = {
     "probe_swap": "a passage as it was, or with two words at most 3 apart exchanged",
@@ -48,7 +51,7 @@ SEED = 0  # seeds the train/dev split and the labels
 _WORDS = range(6, 13)  # in a passage
 _MAX_CHARACTERS = 4_000_000  # of text read: some 60,000 passages
 _DEV_SHARE = 0.2  # of the passages; whole documents are assigned, so the fraction may be a little larger
-_MIN_EXAMPLES = {"train": 500, "dev": 100}  # with fewer a task's score says nothing about the model
+_MIN_EXAMPLES = {"train": 500, "dev": 100}  # with fewer examples, a score says nothing about the model
 _SWAP_DISTANCE = 3
 _N_FUNCTION_WORDS = 100
 
@@ -77,9 +80,10 @@ def built_in_probes(fraction: float) -> dict[str, TaskData]:
 def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
     """Returns the tasks, by name, from `documents` that no model was trained on.
 
-    The same documents give the same examples. `train` and `evaluation["dev"]` share no document and no
-    passage, even one that occurs in two documents. 250,000 characters give 1,500 to 3,000 training examples per task
-    and a quarter as many for dev; reading stops after 4,000,000.
+    The same documents give the same examples. `train` and `evaluation["dev"]` share no document. They also share no
+    passage, even if it occurs in several documents. 250,000 characters give 1,500 to 3,000 training examples per task,
+    and a quarter as many dev examples. Reading stops after 4,000,000 characters.
+
     Raises BadInput if the documents give too few examples.
     """
     by_split = _split(documents)
@@ -119,7 +123,7 @@ def _check_sizes(name: str, splits: dict[str, list[Example]]) -> None:
 
 
 def _split(documents: Iterable[str]) -> dict[str, list[Stretch]]:
-    """Returns the passages of whole documents for training and for evaluation, each passage once."""
+    """Assigns each document to "train" or "dev", and returns the passages of both splits without duplicates."""
     characters = 0
     texts = set()
     for text in documents:

@@ -1,9 +1,14 @@
 """Reads zero-shot tasks from files: continuations for a causal LM to score, and which of them is correct.
 
-A request file is JSON Lines, optionally compressed, with one row per continuation, as OLMES writes it: `doc_id` and
-`idx` index the item and its continuation, `request` holds `context` and `continuation`, and `doc.gold`, or else
-`label`, is the index of the correct continuation. BLiMP (Warstadt et al. 2020, arXiv 1912.00582) has sentence pairs in
-which one sentence is grammatical.
+An item is one question, and a request is one of its candidate answers: a context and a continuation. A request file is
+JSON Lines, optionally compressed, with one row per request, as the evaluation suite OLMES writes it:
+
+- `doc_id` identifies the item, and `idx` is the index of the request within the item.
+- `request` holds `context` and `continuation`.
+- `doc.gold` is the index of the correct request. If it is absent, `label` is used.
+
+BLiMP (Warstadt et al. 2020, arXiv 1912.00582) has sentence pairs in which one sentence is grammatical. The pairs are
+grouped into paradigms, each of which tests one grammatical contrast.
 """
 
 import hashlib
@@ -85,8 +90,8 @@ class RequestTask:
     - "last word": with the word that greedy decoding gives.
     - "pairs": with the more likely of two sentences.
 
-    `facts` is JSON metadata for a run's record: the items' source and count, the size of the full set (`of`, None if
-    unknown), and whether the items are a subset.
+    `facts` is JSON metadata for a run's record: the items' source and count, the size of the full set (under the key
+    "of"; None if unknown), and whether the items are a subset.
     """
 
     name: str
@@ -215,7 +220,7 @@ def digest(items: Sequence[Item]) -> str:
 
 
 def _files(folder: Path) -> list[Path]:
-    """Returns the folder's files of JSON lines, without hidden ones, OLMES' other outputs and compressed copies."""
+    """Returns the folder's JSON Lines files. Skips hidden files, OLMES' other outputs and compressed duplicates."""
     files = [path for path in folder.glob("[!.]*") if path.name.lower().endswith(SUFFIXES)]
     files = [path for path in files if not path.name.endswith(("-predictions.jsonl", "-recorded-inputs.jsonl"))]
     return sorted(path for path in files if path.suffix.lower() == ".jsonl" or path.with_suffix("") not in files)
@@ -249,7 +254,7 @@ def _request_folder(name: str, data: Path) -> Path:
 
 
 def _config_file(folder: Path) -> Path | None:
-    """Returns OLMES' description of the folder's requests, which may be among its results."""
+    """Returns the file with OLMES' settings for the folder's requests: config.json, or else a *-metrics.json."""
     paths = (folder / "config.json", *sorted(folder.glob("[!.]*-metrics.json")))
     return next((path for path in paths if path.is_file()), None)
 
@@ -303,7 +308,7 @@ def _is_unconditional(item_id: str, contexts: dict[str, str]) -> bool:
 
 
 def _items(path: Path) -> list[Item]:
-    """Reads a request file. Raises BadInput for an item without a correct continuation, or with too few."""
+    """Reads a request file. Raises BadInput if an item has no correct continuation, or has too few continuations."""
     by_item = _choices_by_item(path)
     is_multiple_choice = any(len(choices) > 1 for choices in by_item.values())
     items = []

@@ -22,7 +22,7 @@ VERSIONS = {"1.1": "squad", "2.0": "squad_v2"}
 OFFICIAL = {"squad": {"train": 87_599, "dev": 10_570}, "squad_v2": {"train": 130_319, "dev": 11_873}}
 OTHER_VERSION = {"squad": "squad_v2", "squad_v2": "plain_text"}  # the hub's subfolder for the other version's shards
 FORMAT = 'SQuAD\'s format is {"data": [{"paragraphs": [{"context": ..., "qas": [...]}]}]}'
-# The scripts that put no spaces between words, as the Unicode names of their letters begin.
+# The writing systems that put no spaces between words, given as prefixes of their letters' Unicode names.
 UNSPACED_SCRIPTS = ("CJK", "HIRAGANA", "KATAKANA", "HALFWIDTH KATAKANA", "THAI", "LAO", "KHMER", "MYANMAR", "TIBETAN")
 TOLERATED_UNSPACED = 0.01  # fraction of a file's answers. SQuAD itself has a few Chinese names
 
@@ -31,8 +31,8 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
     """Reads the task `name` from the folder `data` (train-v1.1.json and dev-v1.1.json), or from the hub if it is None.
 
     Raises BadInput for an unknown task, a missing or broken file (with the location in it) and a hub that cannot be
-    reached. In `squad`, training questions without an answer are left out and counted in the facts, and development
-    questions without one are refused.
+    reached. In `squad`, training questions without an answer are left out and counted in the metadata, and
+    development questions without an answer raise BadInput.
     """
     if name not in TASKS:
         raise BadInput(Problem(f"SQuAD has no task '{name}'", hint=nearest(name, list(TASKS))))
@@ -67,7 +67,7 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
 
 
 def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[str, Any]]:
-    """Reads a file in SQuAD's format; returns its questions, and its name and sha256.
+    """Reads a file in SQuAD's format. Returns its questions and its metadata (file name and sha256).
 
     It also accepts articles or hub rows as a JSON array or JSON Lines. For `training`, each answer must occur at its
     stated offset; scoring needs only the answer text. Raises BadInput, with the location, for a missing or malformed

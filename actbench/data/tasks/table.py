@@ -63,7 +63,7 @@ class LabelledRow:
 
 
 def table_name(table: TableSection) -> str:
-    """Returns the task's name: the given one, or the file's or folder's. It is never that of a published task."""
+    """Returns `table.name`, or else the file or folder name. A name that clashes with a built-in task gets a prefix."""
     path = Path(table.data).absolute()
     name = re.sub(r"\.\w+(\.gz|\.zst)?$", "", path.name)
     if re.fullmatch(r"train(-\d+-of-\d+.*)?", name, re.IGNORECASE):
@@ -130,12 +130,12 @@ def describe_table(data: TaskData[Example]) -> None:
 
 
 def labels_of(task: Task, facts: Mapping[str, Any]) -> Labels:
-    """Returns the classes or the scale of the score, from the task and the data's facts that a run recorded."""
+    """Rebuilds a table's `Labels` from the task and from the metadata `facts` that a fine-tuning run recorded."""
     return Labels(task.labels, **facts.get("score", {}))
 
 
 def read_labelled(file: Path, task: Task, facts: Mapping[str, Any]) -> tuple[list[Example], dict[str, Any]]:
-    """Reads a file with the columns and labels of a run's fine-tuning table. Returns its examples and their facts."""
+    """Reads a file with the same columns and labels as a run's fine-tuning table. Returns examples and metadata."""
     labels = labels_of(task, facts)
     columns = facts["columns"]
     stored_names = stored_class_names(file).get(columns["label"], [])
@@ -167,7 +167,7 @@ def own_table_in(task: str, data: Path) -> Path | None:
 def choose_columns(file: Path, texts: Sequence[str] | None, label: str | None) -> tuple[tuple[str, ...], str]:
     """Returns the columns of the texts and of the label, in lower case: those given, or else those with usual names.
 
-    Raises BadInput if a given column is missing, or if there is not exactly one candidate for a column not given.
+    Raises BadInput if a given column is missing, or if a column that must be inferred has no candidate or several.
     """
     columns = [name.lower() for name in _first_row(file)]
     texts = [_given_column(name, columns, file) for name in texts or ()]
@@ -301,6 +301,10 @@ def _hold_out(examples: Sequence[Example], where: str) -> tuple[list[Example], l
 
 
 def _facts(files: Sequence[Path], examples: Sequence[Example], labels: Labels) -> dict[str, Any]:
-    """Returns a split's metadata. Its hash is part of a run's name, and covers the label mapping, which runs store."""
+    """Returns a split's metadata.
+
+    The hash `examples_sha256` is part of a run's name. It covers the label mapping too, because the run stores that
+    mapping.
+    """
     content = repr((labels.classes, labels.mean, labels.sd, digest(examples)))
     return file_facts(files) | {"rows": len(examples), "examples_sha256": hashlib.sha256(content.encode()).hexdigest()}

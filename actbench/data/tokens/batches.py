@@ -149,8 +149,8 @@ class CausalSequences:
 class RecallSequences:
     """The associative recall examples of recall.py.
 
-    A batch has "tokens" (B, T), the positions "at" (B, M) where the keys are queried, and their values "targets" (B,
-    M).
+    A batch has "tokens" (B, T), "at" (B, M) and "targets" (B, M). "at" holds the positions where the keys are queried,
+    and "targets" holds the values of those keys.
     """
 
     tokens: Packed
@@ -237,7 +237,7 @@ class Mixed:
         return [block * n + int(more) for n, more in zip(self.counts, in_block, strict=True)]
 
     def _block_order(self, block: int) -> tuple[np.ndarray, np.ndarray]:
-        """Returns the part at each position of a block, and the count of its earlier occurrences in that block."""
+        """Returns, for each position of a block, which part it draws from and how many earlier positions do so too."""
         numbers = np.repeat(np.arange(len(self.counts)), self.counts)
         parts = keyed_generator("mixture", self._seed, block).permutation(numbers)
         ranks = np.empty_like(parts)
@@ -257,7 +257,7 @@ def _block_counts(weights: Sequence[float]) -> list[int]:
 
 
 def without_repeats(lengths: Sequence[int], weights: Sequence[float]) -> list[int]:
-    """Returns the samples per part of the largest weighted mixture that repeats no sample.
+    """Returns how many samples to take from each part: as many as the weights allow without repeating a sample.
 
     Raises BadInput for an empty part.
     """
@@ -272,7 +272,7 @@ def _part_too_small(part: int, message: str) -> BadInput:
 
 
 class TrainingStream:
-    """An endless stream of batches. Batch p holds samples p*B .. p*B + B - 1 of the order, counted from `first`."""
+    """An endless stream of batches. Batch p holds the B samples that start at position `first` + p*B of the order."""
 
     def __init__(self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None, first: int = 0):
         if len(sequences) < batch_size:
@@ -288,7 +288,7 @@ class TrainingStream:
         self._rows = range(batch_size)
 
     def shard(self, part: int, parts: int) -> None:
-        """Restricts each batch to the rows of rank `part` of `parts` processes. `parts` must divide the batch size."""
+        """Restricts each batch to one process's rows: rank `part`, world size `parts` (must divide the batch size)."""
         n_rows = self.batch_size // parts
         self._rows = range(part * n_rows, (part + 1) * n_rows)
 
@@ -355,7 +355,11 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
 
 
 def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
-    """Returns a hint. It suggests a fraction only if that holds out a sequence and leaves a batch to train on."""
+    """Returns a hint on how to get more held-out data.
+
+    The hint suggests a larger validation fraction only if that would hold out at least one sequence, and leave at least
+    one batch for training.
+    """
     files = data.facts["corpus"].get("files", ())
     if validation_files([Path(file["path"]) for file in files]):
         return "give a longer validation file, or lower batch.length"

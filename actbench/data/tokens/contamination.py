@@ -1,4 +1,4 @@
-"""Measures how much of a tokenised dataset occurs in training tokens that can no longer be decontaminated."""
+"""Measures how much of a tokenised dataset occurs in the training tokens, when it is too late to remove the overlap."""
 
 from collections.abc import Iterator
 
@@ -14,7 +14,8 @@ from actbench.messages import NOTICE, log
 
 SLOW_TOKENS = 200_000_000  # searching more tokens than this is slow enough to log a message
 _END = "\0"  # stands for the end-of-text token in decoded text
-# Byte-level BPE's line feed is restored. Its space, tab and carriage return are dropped, as is SentencePiece's space.
+# Byte-level BPE writes white space as printable symbols. This table maps the symbol for a line feed back to "\n", and
+# deletes the symbols for space, tab and carriage return. It also deletes SentencePiece's symbol for a space.
 _WITHOUT_SPACES = str.maketrans("\u010a", "\n", "\u0120\u0109\u010d\u2581")
 
 

@@ -17,12 +17,13 @@ _CUT = re.compile(r"(?<=\S)[ \n](?=\S)")
 _RARE_CUT = re.compile(
     r"(?<=\S)[ \t\r\n\u3000]|(?<=[\u3001\u3002\uff01\uff0c\uff1f])(?=[\u3041-\u3096\u30a1-\u30fa\u4e00-\u9fff])"
 )
-# `_LAST_CUT` may change a token at the cut. That is better than running out of memory on millions of characters.
+# `_LAST_CUT` is the last resort. It may change a token at the cut, which is better than running out of memory by
+# encoding millions of characters at once.
 _LAST_CUT = re.compile(r"(?<=[\u3001\u3002\uff01\uff0c\uff1f])")
 
 
 def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
-    """Yields a document in blocks, cut where that changes no token. Encoding it at once could exhaust the memory."""
+    """Splits a document into blocks without changing its tokens. Encoding it all at once could exhaust the memory."""
     parts = _in_small_parts(blocks)
     text = ""
     while True:
@@ -49,7 +50,7 @@ def _in_small_parts(blocks: Iterable[str]) -> Iterator[str]:
 
 
 # Words whose tokens do not depend on the text around them. ASCII punctuation is a word of its own, so that "word," and
-# "word" are not cached twice; but not the apostrophe, because GPT-2 has words like 's.
+# "word" share a cache entry. The apostrophe is an exception, because GPT-2 treats contractions like 's as words.
 _MARK = r"[!-&(-/:-@\[-`{-~]"
 _PLAIN = r"[A-Za-z0-9]"  # ASCII only, because a combining accent might follow another letter
 
@@ -61,7 +62,7 @@ def _space_and_word(not_spaces: str) -> tuple[str, str]:
     return space, rf"(?:{_PLAIN}++(?={_MARK}|{space}|\Z)|{_MARK}++(?={_PLAIN})|{solid}++)"
 
 
-# BERT's normaliser removes these controls, and joins the words around them.
+# BERT's normaliser removes these control characters, which joins the words on either side.
 _BERT_WORD = re.compile(_space_and_word(r"\x0b\x0c\x1c-\x1f\x85")[1])
 # GPT-2's words begin with the white space before them.
 _SPACE, _WORD = _space_and_word(r"\x1c-\x1f")
@@ -76,10 +77,11 @@ _MAX_WORDS = 1 << 18  # cached at a time: about 60 MB
 
 
 class Encoder(dict[str, bytes]):
-    """Encodes text to the bytes of a `dtype` token array, caching per word if the tokenizer splits at words.
+    """Encodes text to token ids, which it returns as the raw bytes of an array of type `dtype`.
 
-    That is three times as fast as `datasets.map`. Byte-level BPE appends the end-of-text token to each document;
-    WordPiece, and any tokenizer with `ends=False`, adds no separator.
+    If the tokenizer splits text into words, each word's tokens are cached, which makes encoding three times as fast as
+    `datasets.map`. With byte-level BPE, the end-of-text token is appended to each document. With WordPiece, or with
+    `ends=False`, no separator is added.
     """
 
     def __init__(self, tokenizer: Tokenizer, *, ends: bool = True):

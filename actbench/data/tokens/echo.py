@@ -40,7 +40,7 @@ def with_echo(
 
 def _copy_spans(first: np.ndarray, second: np.ndarray, random: np.random.Generator) -> None:
     """Divides `second` into spans, and overwrites some of them in place with random spans of `first`."""
-    # The copied fraction (mean 2/3) varies between pairs, so the model gains from estimating how similar the texts are.
+    # The copied fraction (mean 2/3) varies between pairs, which rewards the model for estimating the texts' similarity.
     share = np.sqrt(random.random())
     start = 0
     while start < len(second):

@@ -1,4 +1,7 @@
-"""Measures what a tokenizer loses: unknown characters, case, white space, accents and other combining marks."""
+"""Measures the information that tokenisation loses: unknown characters, case, white space and combining marks.
+
+Combining marks, or "marks" for short, are Unicode characters such as accents that attach to the preceding letter.
+"""
 
 import re
 import unicodedata
@@ -113,7 +116,7 @@ def warn_of_marks(marks: RemovedMarks | None, subject: str, hint: str) -> None:
 
 
 def check_packed_text(facts: Mapping[str, Any], title: str) -> None:
-    """Warns about what the tokenizer loses of a packed corpus. Raises BadInput if much of either split is unknown."""
+    """Warns if tokenising a corpus lost information. Raises BadInput if either split has too many unknown tokens."""
     warn_of_marks(facts.get("removed_marks"), title, "a cased tokenizer keeps them")
     shares = {title: facts.get("unknown", 0.0), f"held-out {title}": facts.get("unknown_held_out", 0.0)}
     subject = max(shares, key=shares.__getitem__)

@@ -8,8 +8,8 @@ ROUNDS = 6
 def shuffled_index(index: int, n: int, *key: object) -> int:
     """Returns element `index` of a permutation of range(n) that depends only on `key`.
 
-    A Feistel network permutes the integers with a given, even number of bits. It is applied repeatedly until the result
-    is below n (cycle walking), which takes fewer than four applications on average.
+    A Feistel network permutes range(2**b), where b is the smallest even number with 2**b >= n. It is applied repeatedly
+    until the result is below n (cycle walking), which takes fewer than four applications on average.
     """
     half_bits = ((n - 1).bit_length() + 1) // 2
     mask, prefix = (1 << half_bits) - 1, "/".join(map(str, key))

@@ -200,7 +200,7 @@ def source_facts(corpus: Corpus) -> list[dict[str, Any]]:
 
 
 def cached_tokens(tokens_hash: str) -> TokenData | None:
-    """Returns the packed corpus with this `hash`, if it is cached. Its facts do not include the corpus' origin."""
+    """Returns the packed corpus with this `hash`, if it is cached. Its metadata does not include the corpus' origin."""
     for name, folder in cache.folders().items():
         entry = cache.open_entry(folder) if name.startswith("tokens/") else None
         if entry and entry.facts.get("hash") == tokens_hash and cache.open_entry(folder, verify=True):
@@ -373,7 +373,7 @@ def _fetch(
 
 
 def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path) -> dict[str, Any]:
-    """Writes the tokenizer and both splits' tokens, and returns their facts."""
+    """Writes the tokenizer and both splits' tokens, and returns their metadata."""
     (folder / TOKENIZER_FILE).write_text(tokenizer.to_str(), encoding="utf-8")
     sizes = {split: _write_tokens(parts, tokenizer, folder / f"{split}.bin") for split in SPLITS}
     totals = {split: _total(sizes[split]) for split in SPLITS}
@@ -418,7 +418,7 @@ def _identity(parts: list[ShardedCorpus], tokenizer: Tokenizer) -> dict[str, Any
 
 
 def _write_tokens(parts: list[ShardedCorpus], tokenizer: Tokenizer, path: Path) -> list[dict[str, int]]:
-    """Writes the split that the file is named after, and returns each part's sizes. Raises BadInput if it is empty."""
+    """Writes one split, chosen by the file name, and returns each part's sizes. Raises BadInput for an empty split."""
     dtype = tokenizing.token_type(tokenizer)
     with path.open("wb") as file:
         sizes = [part.write_tokens(file, dtype, held_out=path.stem == "validation") for part in parts]

@@ -24,7 +24,8 @@ from actbench.store.run import data_sha256
 
 FORMAT = 1  # part of a run's identity: increment with every change to the examples
 FILLER = 0
-GAP_POWER = -0.99  # a key recurs at the t-th free position with weight t^GAP_POWER, so mostly soon, like words in text
+# A key recurs at the t-th free position with weight t^GAP_POWER. Most keys therefore recur soon, as words do in text.
+GAP_POWER = -0.99
 
 
 def examples(split: str, count: int, length: int, pairs: int, vocab_size: int) -> Iterator[np.ndarray]:
@@ -45,7 +46,7 @@ def examples(split: str, count: int, length: int, pairs: int, vocab_size: int) -
 
 
 def pack_examples(recipe: Recipe, corpus: RecallCorpus) -> cache.Entry:
-    """Returns the cache entry with the recipe's examples. It has the same files and facts as a packed corpus."""
+    """Returns the cache entry with the recipe's examples. It has the same files and metadata as a packed corpus."""
     length = recipe.batch.length
     vocab_size = recipe.tokenizer.vocab_size
     counts = {"train": corpus.examples, "validation": recipe.validation.sequences}

@@ -45,7 +45,8 @@ def declared(folder: Path, tokenizer: Tokenizer) -> SpecialTokens:
         tokens[key] = candidates[0] if candidates else None
     start, end, padding = tokens.values()
     stops = _numbered(numbered, "eos_token_id", tokenizer)
-    # If the stop ids lack the end token, a start or padding token among them is just a default of the config.
+    # If `eos_token_id` does not list the end token, any start or padding token that it lists is a leftover default of
+    # the config, so generation should not stop there.
     not_others = {end} if end in stops else {start, padding}
     return SpecialTokens(start, end, padding, tuple(token for token in stops if token not in not_others))
 
@@ -71,7 +72,7 @@ def _named(settings: list[dict[str, Any]], key: str, tokenizer: Tokenizer) -> li
 
 
 def _numbered(settings: list[dict[str, Any]], key: str, tokenizer: Tokenizer) -> list[str]:
-    """Returns the tokens whose ids the first file with this key gives.
+    """Reads token ids from the first file that has `key`, and returns the corresponding tokens.
 
     An id of an ordinary token is ignored, because it is a default that was left in the config.
     """

@@ -65,7 +65,8 @@ def checked_files(source: Source, tokenizer: Tokenizer, hint: str) -> list[Token
 def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) -> tuple[FileTokens, FileTokens]:
     """Returns the training ids and the validation ids.
 
-    Files with validation names are held out. If there are none, the last `fraction` of the ids is, as in nanoGPT.
+    Files with names like val.bin are held out. If there are none, the last `fraction` of the ids is held out instead,
+    as in nanoGPT.
     """
     if source.held_out:
         held_out = [files[number] for number in source.held_out]
@@ -97,9 +98,10 @@ def check_held_out(source: Source, train: FileTokens, validation: FileTokens, to
 
 
 def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
-    """Returns whether a separator token occurs among the first ids, and makes it the tokenizer's end-of-text token.
+    """Returns whether a token that separates documents occurs among the first ids.
 
-    Files tokenised for Llama 3 or with SentencePiece have the start token before each document, and no end token.
+    Files tokenised for Llama 3 or with SentencePiece have the start token before each document, and no end token. In
+    that case, the start token is recorded as the tokenizer's end-of-text token.
     """
     special = special_tokens(tokenizer)
     first_ids = np.asarray(tokens[:READ_AT_ONCE])

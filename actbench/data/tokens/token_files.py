@@ -25,7 +25,7 @@ from actbench.errors import BadInput, Problem, RunFailed, first_line
 from actbench.files import unreadable
 
 HEADER_BYTES = 1024
-# By magic number: the version, and the possible bytes per id. Some forks write uint32 with the first magic number.
+# Magic number -> (version, possible sizes of an id in bytes). Some forks write uint32 with the first magic number.
 HEADERS = {20240520: (1, (2, 4)), 20240801: (7, (4,))}
 NPY = b"\x93NUMPY"
 READ_AT_ONCE = 1 << 20  # ids
@@ -162,9 +162,10 @@ def _type_by_header(start: bytes, size: int, path: Path) -> np.dtype:
 
 
 def _bare_type(start: bytes, vocabulary_size: int) -> np.dtype:
-    """Infers the dtype of raw ids: the widest in which nearly all of the first ids are small, or else uint16.
+    """Infers the dtype of a file without a header from its first bytes.
 
-    Two narrow ids that are misread as one wide id give a large number.
+    Two narrow ids that are misread as one wide id give a large number. So the result is the widest dtype in which
+    nearly all ids are small, or else uint16.
     """
     for dtype in (np.dtype("<u8"), np.dtype("<u4")):
         ids: np.ndarray = np.frombuffer(start, dtype, len(start) // dtype.itemsize)

@@ -38,7 +38,7 @@ FILES = ("tokenizer.json", "encoder.json", "vocab.json", "vocab.txt", "tokenizer
 MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json is used
 # Tokenizer classes of transformers that are BERT's under another name.
 LIKE_BERT = ("Bert", "DistilBert", "Electra", "MobileBert", "ConvBert", "SqueezeBert", "MPNet", "Funnel")
-MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary holds if it has room, however rare they are
+MIN_ALPHABET = 1000  # if there is room, a WordPiece vocabulary includes at least this many characters, even rare ones
 MAX_UNKNOWN = 1e-4  # fraction of a corpus' characters that may be [UNK], to leave room for words
 NEVER_IN_UTF8 = 13  # bytes: C0, C1 and F5 to FF
 MAX_VOCABULARY = 4_000_000  # the library reserves memory for a whole vocabulary before it reads any text
@@ -139,7 +139,10 @@ def loses_capitals(tokenizer: Tokenizer) -> bool:
 
 
 def drops_characters(tokenizer: Tokenizer) -> bool:
-    """Returns whether the tokenizer is a BPE that drops unknown characters: it has no [UNK], and lacks UTF-8 bytes."""
+    """Returns whether the tokenizer is a BPE that drops unknown characters.
+
+    This happens if it has no [UNK] token, and its vocabulary does not cover all bytes that occur in UTF-8.
+    """
     model = tokenizer.model
     if not isinstance(model, models.BPE) or model.unk_token or model.byte_fallback:
         return False
@@ -195,8 +198,9 @@ def _train_wordpiece(size: int, lowercase: bool, keep_marks: bool, texts: Callab
 def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str]:
     """Returns the sorted alphabet of a vocabulary: the most frequent normalised characters.
 
-    Characters are added until there are MIN_ALPHABET and at most MAX_UNKNOWN of the corpus is unknown, or until `room`
-    tokens are used up. A character takes one token, plus another if it can occur inside a word.
+    Characters are added until the alphabet has at least MIN_ALPHABET of them and covers all but a fraction MAX_UNKNOWN
+    of the corpus. The alphabet may take up at most `room` tokens of the vocabulary. A character takes one token, plus
+    another (##x) if it can occur inside a word.
     """
     counts: Counter[str] = Counter()
     for text in texts:
@@ -359,7 +363,7 @@ def load_checked(path: Path, settings: TokenizerSection) -> Tokenizer:
 
 
 def take_declared_tokens(tokenizer: Tokenizer, path: Path) -> None:
-    """Records in a causal LM's tokenizer the special tokens that the `transformers` files at `path` declare."""
+    """Reads a causal LM's special tokens from the `transformers` files at `path`, and records them in the tokenizer."""
     is_bert = isinstance(tokenizer.model, models.WordPiece)
     if is_bert or isinstance(tokenizer.post_processor, processors.RobertaProcessing):
         return

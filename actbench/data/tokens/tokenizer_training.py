@@ -20,9 +20,9 @@ from actbench.store.atomic import write_text
 def train_and_tokenise(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
     """Trains a tokenizer, and tokenises the parts. Returns the tokenizer and a description of its training data.
 
-    Where `max_tokens` truncates a part is known only once there is a tokenizer. If the truncated part's held-out
-    fraction is too far off, the part is split again. A second tokenizer is then trained, because the first has seen
-    data that is now held out.
+    `parts` holds the corpora of a mixture, or a single corpus. A part can be truncated to `max_tokens` only after the
+    tokenizer is trained. If truncation moves its held-out fraction too far from the requested one, the part is split
+    again. A second tokenizer is then trained, because the first has seen data that the new split holds out.
     """
     tokenizer, learnt_from = _train(settings, parts, file)
     is_split_again = False
@@ -62,7 +62,7 @@ def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -
 
 
 def _stride(part: ShardedCorpus) -> int:
-    """Returns n, such that every nth block of the part's training data gives its share of TOKENIZER_BYTES."""
+    """Returns the stride over training blocks that reduces the part to its weighted share of TOKENIZER_BYTES."""
     if part.max_tokens:  # no more than its share has been read
         return 1
     share = part.weight * shards.TOKENIZER_BYTES

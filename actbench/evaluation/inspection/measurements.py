@@ -1,5 +1,7 @@
 """Measurements inside a pre-trained model: weight ranks, similarity of hidden states, and activation statistics.
 
+A slot is a place in the model that has an activation, such as one layer's feed-forward block. A unit is a neuron.
+
 Shapes: N tokens of a batch, D model width, S = layers + 1 hidden states (the embeddings, then each block's output), R
 rows (tokens that reach an activation), F the activation's width.
 """
@@ -157,9 +159,10 @@ def cosines(states: Tensor) -> Tensor:
 def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> ActivityFindings:
     """Returns the statistics of each activation's inputs and outputs, and each layer's gradient norms.
 
-    A unit is dead if its output, and the loss gradient with respect to each of its inputs, are 0 for every token. It is
-    weak if the RMS of its outputs is at most WEAK times the RMS over all the activation's units. Dead units are weak
-    too. Gradient norms are those of the mean loss over the batches, with respect to a block's weights. Dropout is off.
+    A unit is dead if, for every token, its output is 0 and no gradient flows to its inputs. It is weak if the RMS of
+    its outputs is at most WEAK times the RMS over all the activation's units. Dead units are weak too.
+
+    The gradients are those of the mean loss over the batches, with respect to a block's weights. Dropout is off.
     Activations that are never called, such as that of BERT's pooler, are omitted.
     """
     device = next(model.parameters()).device
@@ -187,7 +190,7 @@ def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> ActivityFindings:
 
 
 def gradient_norms(model: nn.Module, tokens: int) -> dict[str, GradientNorms]:
-    """Returns each layer's gradient L2 norms divided by `tokens`: for the block, its feed-forward and attention."""
+    """Returns three gradient L2 norms per layer, divided by `tokens`: whole block, feed-forward and attention."""
     squares: dict[str, dict[str, float]] = {}
     for name, parameter in model.named_parameters():
         if name.startswith("layers.") and parameter.grad is not None:
@@ -230,7 +233,10 @@ class _Statistics:
 
 
 def _sums(x: Tensor) -> Tensor:
-    """Concatenates the counts of all, zero, below-range and above-range values, sum, sum of squares and histogram."""
+    """Returns statistics of `x` that can be summed over batches, as one vector (6 + BINS,).
+
+    The layout is [count, zeros, count below the histogram's range, count above it, sum, sum of squares, *histogram].
+    """
     exact, inside = x.double(), x[(x >= -LIMIT) & (x < LIMIT)]
     sums = [(x == 0).sum(), (x < -LIMIT).sum(), (x >= LIMIT).sum(), exact.sum(), exact.square().sum()]
     counts = [torch.tensor([x.numel()]), torch.stack([value.double() for value in sums]).cpu()]
@@ -238,7 +244,7 @@ def _sums(x: Tensor) -> Tensor:
 
 
 def _facts(observed: list[_Statistics]) -> SlotActivity:
-    """Returns one layer's statistics. Fractions of units are averaged over its activations, weighted by row count."""
+    """Returns one layer's statistics. With several experts, dead and weak fractions are means weighted by row count."""
     rows = sum(stats.rows for stats in observed)
     dead = weak = 0.0
     for stats in observed:

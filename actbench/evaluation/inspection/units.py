@@ -1,9 +1,10 @@
 """Measures the fraction of active neurons in each feed-forward block, and the block's max activation.
 
-The active fraction is CETT-PPL-1% of Sparsing Law (arXiv 2411.02335). Unit i adds h_i W_i to the block's output, where
-h is the input of the down projection and W_i its column. For each token, the units whose |h_i| ‖W_i‖ is below the
-layer's threshold are dropped. CETT, the cumulative error of tail truncation, is the relative error that this causes in
-the output, averaged over tokens. All layers get the same CETT: the largest at which perplexity rises by at most 1%.
+The active fraction is the metric CETT-PPL-1% from the Sparsing Law paper (arXiv 2411.02335). Unit (neuron) i adds
+h_i W_i to the block's output, where h is the input of the down projection and W_i is column i of its weight. For each
+token, the units whose |h_i| ‖W_i‖ is below the layer's threshold are dropped. CETT, the cumulative error of tail
+truncation, is the relative error that this causes in the output, averaged over tokens. The thresholds are chosen so
+that all layers have the same CETT: the largest at which perplexity rises by at most 1%.
 
 Shapes: R rows (tokens, or token-expert pairs in a mixture of experts), F units, D model width, E experts.
 """
@@ -27,7 +28,7 @@ from actbench.store.findings import SlotUnits, UnitsFindings
 TOLERANCE = math.log(1.01)  # the allowed increase of the loss, in nats
 BISECTIONS = 8  # steps of the search for the CETT, between 0 and 1
 ROWS = 1024  # about this many rows of the first batch are used to find a layer's thresholds
-# The fractions of units kept at which a layer's CETT is measured. The grid is denser where few units are kept.
+# A layer's CETT is measured when keeping each of these fractions of its units. The grid is denser where few are kept.
 SHARES_KEPT = np.linspace(1, 0, 33) ** 2
 
 
@@ -112,7 +113,7 @@ class _Block:
         self.thresholds = np.quantile(magnitudes.cpu().numpy(), 1 - SHARES_KEPT).tolist()
         for threshold in self.thresholds:
             error = (output_norm(h * (magnitudes <= threshold)) / whole).mean().item()
-            self.errors.append(max([error, *self.errors[-1:]]))  # units may cancel, but errors must not fall
+            self.errors.append(max([error, *self.errors[-1:]]))  # kept monotonic, though contributions may cancel
 
     def facts(self, share: float) -> SlotUnits:
         return {

@@ -40,13 +40,18 @@ def _custom_ranks(block: CustomBlock) -> dict[str, dict[str, float]]:
 
 
 def matrix_ranks(weight: Tensor) -> dict[str, float]:
-    """Returns the measures of (M, N) or, for (E, M, N), their means over the experts; 0 for a matrix of zeros.
+    """Returns rank measures of a matrix (M, N) with singular values s. For (E, M, N), averages them over the experts.
 
-    effective_rank: exp of the entropy of the singular values divided by their sum, from 1 to K (Roy & Vetterli 2007,
-    *The effective rank: a measure of effective dimensionality*). share_above_1_percent: the fraction above THRESHOLD
-    times the largest. stable_rank: the sum of their squares over the largest square, from 1 to K (Rudelson & Vershynin
-    2007, *Sampling from large matrices*). full_rank is K. effective_rank_of_random: the effective rank relative to a
-    random matrix of the same shape, since the chance level rises with the aspect ratio.
+    effective_rank: exp(entropy(s / sum(s))), from 1 to K (Roy & Vetterli 2007, *The effective rank: a measure of
+        effective dimensionality*).
+    effective_rank_share: the effective rank divided by K.
+    effective_rank_of_random: the effective rank divided by that of a random matrix of the same shape. This corrects
+        for the chance level, which rises with the aspect ratio.
+    share_above_1_percent: the fraction of s that is above THRESHOLD * max(s).
+    stable_rank: sum(s²) / max(s)², from 1 to K (Rudelson & Vershynin 2007, *Sampling from large matrices*).
+    full_rank: K.
+
+    For a matrix of zeros, all measures except full_rank are 0.
     """
     if isinstance(weight, DTensor):  # sharded: every process takes part in gathering it
         weight = weight.full_tensor()
@@ -69,8 +74,8 @@ def matrix_ranks(weight: Tensor) -> dict[str, float]:
 def random_effective_rank(rows: int, columns: int) -> float:
     """Returns the effective rank of a large (M, N) matrix with independent entries of equal variance.
 
-    With the density of its squared singular values x by Marchenko and Pastur (1967) on [a, b], it is
-    K E[s] exp(-E[s ln s] / E[s]) for s = sqrt(x).
+    The squared singular values x of such a matrix follow the distribution of Marchenko and Pastur (1967). With
+    s = sqrt(x), the effective rank is K E[s] exp(-E[s ln s] / E[s]).
     """
     K, ratio = min(rows, columns), min(rows, columns) / max(rows, columns)
     low, high = (1 - ratio**0.5) ** 2, (1 + ratio**0.5) ** 2

@@ -1,4 +1,7 @@
-"""Zero-shot evaluation of pre-trained GPTs, on request files and on tasks of lm-evaluation-harness."""
+"""Zero-shot evaluation of pre-trained GPTs, on request files and on tasks of lm-evaluation-harness.
+
+A request file lists a task's contexts and candidate continuations (see data/tasks/requests.py).
+"""
 
 import json
 from collections.abc import Sequence
@@ -120,7 +123,8 @@ def _stored_or_renewed(plan: Evaluation, renew: bool) -> Evaluation:
     renewed = replace(plan, identity={**plan.identity, "renewed": True})
     if renewed.run.manifest is not None:
         return renewed
-    # Check for `cut_items`, which was added in the same release as bits per byte: some tasks never have the latter.
+    # Some tasks never report bits per byte, so an outdated result is recognised by its lack of `cut_items`, which was
+    # added in the same release.
     if renew and plan.run.manifest is not None and "cut_items" not in plan.run.summary:
         return renewed
     return plan
@@ -182,7 +186,7 @@ def _measure(
 
 
 def _check_unknown_share(task: str, scorer: Scorer) -> None:
-    """Raises BadInput if the tokenizer lacks characters of the task, because answers that differ in them would tie."""
+    """Raises BadInput if the task has many unknown characters: answers that differ only in those would score alike."""
     if scorer.unknown_share > TOLERATED_UNKNOWN:
         message = f"{scorer.unknown_share:.1%} of the text is unknown to the model's tokenizer"
         raise BadInput(Problem(message, task, hint="leave this task out, or use a model with a byte_bpe tokenizer"))
