@@ -13,13 +13,13 @@ NOT_WRITABLE = Problem(
     hint="edit them in model.state_dict(), and pass that to load_state_dict",
 )
 IN_PLACE = re.compile(r"[a-z]\w*[a-z]_|__set(item)?__|__i(add|sub|mul|div|truediv|pow)__")
+VIEWS = {"__get__", "__getitem__", "detach", "view", "view_as", "reshape", "flatten", "squeeze", "unsqueeze", "narrow"}
 
 
 class ReadOnly(Tensor):
     """A tensor that raises BadInput on an in-place operation.
 
-    Views made by indexing, `view`, `detach` or an attribute such as `.data` are read-only too. Every other operation
-    returns an ordinary tensor.
+    The results of the `VIEWS` are read-only too. Every other operation returns an ordinary tensor.
     """
 
     @classmethod
@@ -31,5 +31,4 @@ class ReadOnly(Tensor):
         if isinstance(target, cls) and IN_PLACE.fullmatch(name) and name != "requires_grad_":
             raise BadInput(NOT_WRITABLE)
         result = super().__torch_function__(function, types, args, kwargs)
-        is_view = name in ("__get__", "__getitem__", "detach", "view")
-        return result.as_subclass(Tensor) if isinstance(result, cls) and not is_view else result
+        return result.as_subclass(Tensor) if isinstance(result, cls) and name not in VIEWS else result

@@ -24,6 +24,7 @@ WRITES = {
     "data.zero_": lambda raf: raf.numerator.data.zero_(),
     "an item": lambda raf: raf.numerator.__setitem__(0, 1.0),
     "a slice": lambda raf: raf.numerator[1:].mul_(2),
+    "a view": lambda raf: raf.numerator.flatten().zero_(),
     "nn.init": lambda raf: nn.init.normal_(raf.numerator),
 }
 
