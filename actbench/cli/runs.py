@@ -315,23 +315,28 @@ def trust(
     """
     from actbench.activations.custom.loading import UNTRUSTED_MARKER
     from actbench.files import read_json
+    from actbench.store import Run
     from actbench.store.archive import STUDY_RECORD
     from actbench.store.installed_code import accept_installed_code
 
     studies = [folder for name in run for folder in (runs / name, Path(name)) if (folder / STUDY_RECORD).is_file()]
     trusted = find_runs([name for name in run if runs / name not in studies and Path(name) not in studies], runs)
+    of_studies: list[Run] = []
     for folder in dict.fromkeys(studies):
         record = read_json(folder / STUDY_RECORD)
-        for name in (folder.name, *record["runs"], *record["tuning_runs"], *record["shorter"].values()):
-            (folder.parent / Path(name).name / UNTRUSTED_MARKER).unlink(missing_ok=True)
+        (folder / UNTRUSTED_MARKER).unlink(missing_ok=True)
+        names = [*record["runs"], *record["tuning_runs"], *record["shorter"].values()]
+        members = [folder.parent / Path(name).name for name in names]
+        of_studies += [Run(member) for member in members if (member / "run.json").is_file()]
         log.info(f"{folder.name}: its code and that of its runs may run")
-    for imported in trusted:
+    for imported in (*trusted, *of_studies):
         (imported.folder / UNTRUSTED_MARKER).unlink(missing_ok=True)
         if updated_code:
             accept_installed_code(imported)
+    for imported in trusted:
         log.info(f"{imported.id}: its code may run")
     if as_json:
-        print_json({"trusted": [imported.id for imported in trusted]})
+        print_json({"trusted": [imported.id for imported in (*trusted, *of_studies)]})
 
 
 @app.command("import-hf")

@@ -116,7 +116,8 @@ def test_the_reviewer_gets_the_same_tables_without_the_corpus_or_running_the_cod
     verdicts = {row["activation"]: row.get("verdict") for row in main["rows"]}
     assert verdicts == {"gelu": None, "Mine": "better", "added": "runs failed"}
     assert facts["claim"]["verdict"] == "supported" and not (STUDY / "figures/learned.svg").exists()
-    command("runs", "trust", "paper")
+    trusted = json.loads(command("runs", "trust", "paper", "--json").stdout)["trusted"]
+    assert trusted and not list(Path("runs").glob(f"*/{UNTRUSTED_MARKER}"))
     installed("study", "report", "paper", check=0)
     assert Path("executed").exists() and (STUDY / "figures/learned.svg").exists()
     assert for_the_paper(Path()) == for_the_paper(author)
