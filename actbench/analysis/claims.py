@@ -61,8 +61,7 @@ class Claim(Section):
     task: str | None = None
     """one task or evaluation corpus. `glue`, `zero-shot`, `probes` (the synthetic tasks) or `texts` (the evaluation
     corpora) selects [the mean](statistics.md#means-over-tasks) over that group. Without a task, the loss is the
-    validation
-    loss after pre-training"""
+    validation loss after pre-training"""
     train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_checked_train_size)] = None
     """restricts the claim to fine-tuning with this many training examples; null: the claim must hold at every
     training-set size in the study"""

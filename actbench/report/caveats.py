@@ -280,14 +280,16 @@ def _unequal_searches(compared: Sequence[Cohort], baseline: Baseline) -> Iterato
 
     uneven: dict[tuple[str, str], list[str]] = {}
     for cohort in compared:
-        baseline_points = points(cohort.find_variant(baseline_in(cohort, baseline)))
+        name = baseline_in(cohort, baseline)
+        baseline_points = points(cohort.find_variant(name))
         for variant in cohort.variants:
             if 0 < baseline_points < points(variant):
-                between = plural(baseline_points, "grid point"), f"{variant.label} over {points(variant)}"
+                fewer = f"{name} was tuned over {plural(baseline_points, 'grid point')}"
+                between = fewer, f"{variant.label} over {points(variant)}"
                 uneven.setdefault(between, []).append(f"{cohort.task} of {cohort.name}")
     for (fewer, more), places in uneven.items():
         yield (
-            f"On {join(dict.fromkeys(places))}, {baseline} was tuned over {fewer} and {more}. These verdicts therefore "
+            f"On {join(dict.fromkeys(places))}, {fewer} and {more}. These verdicts therefore "
             "compare the activation together with its tuning budget. Settings were chosen on the selection set, not by "
             "the reported scores."
         )

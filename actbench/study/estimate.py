@@ -120,7 +120,7 @@ def estimate(graph: Graph, jobs: int = 1, on_hub: Sequence[Job] = ()) -> StudyCo
         (fits,) = groups[-1]
         if fits.state != "finished":
             basis.append(
-                f"{fits.done} of {fits.total} fits of smooth functions are finished; the rest run one at a time "
+                f"{fits.done} of {fits.total} function-approximation fits are finished; the rest run one at a time "
                 "after training, and are not counted above."
             )
     return {

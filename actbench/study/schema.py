@@ -43,8 +43,7 @@ class Experiment(Section):
     end"""
     interpolate_grid: bool = False
     """trains [between the grid's learning rates](statistics.md#tuned-learning-rates), at the vertex of the parabola
-    through the
-    best `optimizer.lr` and its two neighbours"""
+    through the best `optimizer.lr` and its two neighbours"""
     extrapolate_grid: bool = False
     """skips tuning for the largest model. Each activation's `optimizer.lr` is [extrapolated](studies.md#model-sizes)
     from its best values in the smaller models"""
@@ -97,8 +96,7 @@ class Study(Section):
     matters](statistics.md#better-worse-equivalent-or-inconclusive)"""
     exchange_rate: bool = False
     """expresses each difference in loss as [its equivalent in training tokens](#the-equivalent-in-training-tokens).
-    For that, the
-    baseline is also trained on two thirds of its budget"""
+    For that, the baseline is also trained on two thirds of its budget"""
     beside_evidence: bool = False
     """shows the study's differences for RAF, PolyNorm and PolyReLU beside [our published results](results.md) for the
     same models"""

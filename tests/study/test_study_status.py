@@ -110,7 +110,7 @@ def test_the_status_shows_every_state(path, monkeypatch, capfd):
 def test_missing_fits_are_made_and_reported_and_a_damaged_one_stops_no_other(path, study_file):
     fits = {"targets": ["square"], "activations": ["relu"], "sizes": [4, 7], "seeds": [0]}
     path = study_file(experiments=[experiment(activations=["gelu"])], approximation=fits)
-    assert "0 of 2 fits of smooth functions" in estimate(planned(path))["basis"][-1]
+    assert "0 of 2 function-approximation fits" in estimate(planned(path))["basis"][-1]
     assert "How fast functions are approximated" in carry_out(path).report.read_text()
     damaged, missing = sorted(Path("runs/approximation").iterdir())
     damaged.write_text("{}")
