@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from actbench.activations import source_file
 from actbench.activations.custom.source_hash import definition_hash
 from actbench.activations.custom.sources import TAG
+from actbench.activations.registry import is_built_in
 from actbench.config import FinetuneSettings, Recipe
 from actbench.config.placement import path_in_run, placement, short_name, user_files
 from actbench.config.schema import CheckpointSection
@@ -57,7 +58,8 @@ def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[
             if run.status == "finished":
                 folder = run.folder
                 break
-    if (folder / "run.json").exists() and code_hashes(recipe):
+    has_custom_code = not all(is_built_in(spec.name) for spec in placement(recipe.model).values())
+    if has_custom_code and (folder / "run.json").exists():
         check_same_function(Run(folder), recipe)
     return folder
 
