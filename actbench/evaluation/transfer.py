@@ -25,6 +25,7 @@ from actbench.files import csv_cell
 from actbench.messages import log
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
+from actbench.store.run import PREDICTIONS
 from actbench.store.schema import Summary, data_record
 
 TestName = Literal["snli", "nli", "squad", "triviaqa", "table"]
@@ -102,7 +103,7 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
         }
         if is_constant:
             warn_of_constant(task.name, f"{parent.id} gives")
-        return Result(summary, files={} if answers is None else {"predictions.json": answers})
+        return Result(summary, files={} if answers is None else {PREDICTIONS: answers})
 
     sha256 = facts["examples_sha256"]
     data_hash = identity_hash({"parent": parent.info["data"]["hash"], "examples": sha256})

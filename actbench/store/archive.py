@@ -27,14 +27,13 @@ from actbench.store.atomic import flush, replacing, sha256
 from actbench.store.index import READ_ERRORS, read_row
 from actbench.store.private_paths import message_without_folders, names_home, public_records
 from actbench.store.remove import IMPORTING, clean
-from actbench.store.run import FORMAT, LEFT_OUT, Run, lock_of
+from actbench.store.run import FORMAT, LEFT_OUT, PREDICTIONS, Run, lock_of
 from actbench.store.writer import RECORDS, UNRECORDED, files_in
 
 SUMS = "SHA256SUMS"
 MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
 TAR_MAGIC = slice(257, 262)  # the bytes of a tar file that say "ustar"
 WEIGHTS = "model.safetensors"
-PREDICTIONS = "predictions.json"  # the answers to questions, which quote the task's texts
 STUDY_RECORD = "study.json"  # marks a study's folder, and lists its `runs`
 DECOMPRESSION_ERRORS = (gzip.BadGzipFile, zlib.error, lzma.LZMAError)
 NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 FORMAT = 1  # the version of the run folder's layout; part of every run's identity
 FINDINGS = "analysis.json"  # in the folder of a run that is an analysis
+PREDICTIONS = "predictions.json"  # the answers to questions, which quote the task's texts
 LEFT_OUT = "left_out.json"  # in an imported run's folder: the files that its archive omitted
 LISTED = 6  # the maximum number of runs that a hint lists
 

@@ -33,6 +33,7 @@ from actbench.nn.moe.router import Router
 from actbench.nn.size import count_of
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
+from actbench.store.run import PREDICTIONS
 from actbench.store.schema import HardwareRecord, Summary, data_record
 from actbench.store.writer import files_in
 from actbench.training import checkpoint
@@ -292,7 +293,7 @@ class Finetuning(Loop):
         first = next(iter(tests.values()))
         head = sum(p.numel() for name, p in self.model.named_parameters() if not name.startswith("encoder."))
         if first.answers is not None:
-            write_json(self.writer.folder / "predictions.json", first.answers)
+            write_json(self.writer.folder / PREDICTIONS, first.answers)
         summary: Summary = {
             "task": data.task.name,
             "scores": {name: test.scores for name, test in tests.items()},
