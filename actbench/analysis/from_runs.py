@@ -27,10 +27,10 @@ def failures_in(cohorts: Iterable[Cohort]) -> Failures:
 
 def tuned_by(tuning_runs: Iterable[Run]) -> Tuned:
     """Returns the (recipe, activation) pairs for which these runs tried more than one learning rate."""
-    rates: dict[tuple[str, str], set[float]] = {}
+    lrs: dict[tuple[str, str], set[float]] = {}
     for run in tuning_runs:
-        rates.setdefault(_tuning_key(run), set()).add(run.recipe.optimizer.lr)
-    return {key for key, tried in rates.items() if len(tried) > 1}
+        lrs.setdefault(_tuning_key(run), set()).add(run.recipe.optimizer.lr)
+    return {key for key, tried in lrs.items() if len(tried) > 1}
 
 
 def observations_of(cohort: Cohort, failures: Failures, tuned: Tuned = ()) -> Iterator[Observation]:

@@ -8,13 +8,11 @@ from typing import NamedTuple
 
 from actbench.analysis.cohorts import grouped, setup
 from actbench.analysis.labels import activation_label
-from actbench.analysis.rates import extrapolated_rate, vertex_rate
+from actbench.analysis.learning_rates import extrapolated_lr, vertex_lr
+from actbench.config.optimizer import LR_KEY
 from actbench.config.sizes import apart_from_size
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
-
-COEFFICIENT_RATE = "optimizer.activation.lr"
-RATE = "optimizer.lr"
 
 
 class TunedRuns(NamedTuple):
@@ -25,7 +23,7 @@ class TunedRuns(NamedTuple):
     tuning_runs: list[Run]
 
 
-def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns:
+def at_tuned_lrs(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns:
     """Selects the runs to compare when learning rates were tuned.
 
     All runs are kept unless tuning gave the activations of some model different learning rates.
@@ -41,34 +39,34 @@ def at_tuned_rates(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns
         tuned = []
         for label, of_label in grouped(of_model, _label).items():
             grid = grids.get((model, label), [])
-            candidates = _chosen_rates(grid) or _extrapolated_rates(of_label[0].pretraining, list(grids.values()))
-            rate = next((rate for rate in candidates if rate in _rates(of_label)), None)
-            tuned += [run for run in of_label if run.recipe.optimizer.lr == rate]
-            if rate is not None:
+            candidates = _chosen_lrs(grid) or _extrapolated_lrs(of_label[0].pretraining, list(grids.values()))
+            lr = next((lr for lr in candidates if lr in _lrs(of_label)), None)
+            tuned += [run for run in of_label if run.recipe.optimizer.lr == lr]
+            if lr is not None:
                 used += grid
-        is_needed |= len(_rates(tuned)) > 1
-        kept += of_model if len(_rates(of_model)) <= 1 else tuned
-    return TunedRuns(kept, [RATE], used) if is_needed else TunedRuns(list(runs), [], used)
+        is_needed |= len(_lrs(tuned)) > 1
+        kept += of_model if len(_lrs(of_model)) <= 1 else tuned
+    return TunedRuns(kept, [LR_KEY], used) if is_needed else TunedRuns(list(runs), [], used)
 
 
 def is_extrapolated(run: Run, grids: Sequence[Sequence[Run]]) -> bool:
     """Whether the run's learning rate is the one extrapolated from the grids of smaller models with the same set-up."""
-    return run.recipe.optimizer.lr in _extrapolated_rates(run, grids)
+    return run.recipe.optimizer.lr in _extrapolated_lrs(run, grids)
 
 
 def _model(run: Run) -> str:
-    return identity_hash(setup(run, [RATE]))
+    return identity_hash(setup(run, [LR_KEY]))
 
 
 def _label(run: Run) -> str:
     return activation_label(run.recipe.model)
 
 
-def _rates(runs: Sequence[Run]) -> set[float]:
+def _lrs(runs: Sequence[Run]) -> set[float]:
     return {run.recipe.optimizer.lr for run in runs}
 
 
-def _chosen_rates(grid: Sequence[Run]) -> list[float]:
+def _chosen_lrs(grid: Sequence[Run]) -> list[float]:
     """Returns the two learning rates that a study may have chosen from the grid; empty if the grid gives no choice.
 
     The first is interpolated, as with `interpolate_grid`. The second is the grid point with the lowest loss.
@@ -77,13 +75,13 @@ def _chosen_rates(grid: Sequence[Run]) -> list[float]:
     finite = {run.recipe.optimizer.lr: run.summary["validation_loss"] for run in grid if run.manifest}
     if not finite or len(losses | finite) < 2:
         return []
-    return [vertex_rate(losses | finite), min(finite, key=finite.__getitem__)]
+    return [vertex_lr(losses | finite), min(finite, key=finite.__getitem__)]
 
 
-def _extrapolated_rates(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]:
+def _extrapolated_lrs(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]:
     """Extrapolates the learning rate from smaller models with the same set-up, as with `extrapolate_grid`.
 
-    Returns one value for each of the two `_chosen_rates`, or an empty list if fewer than two smaller sizes were tuned.
+    Returns one value for each of the two `_chosen_lrs`, or an empty list if fewer than two smaller sizes were tuned.
     """
 
     def series(each: Run) -> tuple[str, str]:
@@ -93,8 +91,8 @@ def _extrapolated_rates(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]
     chosen = {}
     for grid in grids:
         size = grid[0].info["model"]["parameters"]
-        if size < parameters and series(grid[0]) == series(run) and _chosen_rates(grid):
-            chosen[size] = _chosen_rates(grid)
+        if size < parameters and series(grid[0]) == series(run) and _chosen_lrs(grid):
+            chosen[size] = _chosen_lrs(grid)
     if len(chosen) < 2:
         return []
-    return [extrapolated_rate({size: rates[i] for size, rates in chosen.items()}, parameters) for i in (0, 1)]
+    return [extrapolated_lr({size: lrs[i] for size, lrs in chosen.items()}, parameters) for i in (0, 1)]

@@ -224,7 +224,7 @@ def runs_to_compare(references: list[str] | None, folder: Path, where: str | Non
 def with_tuned_lr(runs: list[Run]) -> TunedRuns:
     """Returns the runs at each activation's best learning rate, according to the tuning runs in the same folders."""
     from actbench.analysis.grids import GRID_SEED
-    from actbench.analysis.tuning import at_tuned_rates
+    from actbench.analysis.tuning import at_tuned_lrs
     from actbench.store import Run
     from actbench.store.index import records
 
@@ -232,7 +232,7 @@ def with_tuned_lr(runs: list[Run]) -> TunedRuns:
     for folder in dict.fromkeys(run.folder.parent for run in runs):
         table, _damaged = records(folder)
         tuning_runs += [Run(record.folder) for record in table if record.value("seed") == GRID_SEED]
-    tuned = at_tuned_rates(runs, [run for run in tuning_runs if run.kind == "pretrain"])
+    tuned = at_tuned_lrs(runs, [run for run in tuning_runs if run.kind == "pretrain"])
     if tuned.keys:
         log.info("each activation is compared at the learning rate that its grid chose")
     if n_left_out := len(runs) - len(tuned.runs):

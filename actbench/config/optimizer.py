@@ -9,6 +9,9 @@ from pydantic import Field, Strict, model_validator
 from actbench.config.model import Selector
 from actbench.config.section import Fraction, NonNegativeFloat, Positive, PositiveFloat, Section, Several
 
+LR_KEY = "optimizer.lr"
+COEFFICIENT_LR_KEY = "optimizer.activation.lr"
+
 
 class ActivationOptimizer(Section):
     """Optimiser settings for the activations' coefficients (their trainable parameters)."""

@@ -256,14 +256,14 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
 
 
 def _shared_learning_rates(models: Sequence[Cohort]) -> Iterator[str]:
-    rates: dict[str, set[float]] = {}
+    lrs: dict[str, set[float]] = {}
     for cohort in models:
         if len(cohort.variants) > 1:
             recipes = [variant.first.recipe for variant in cohort.variants]
-            rates.setdefault(recipes[0].name, set()).update(recipe.optimizer.lr for recipe in recipes)
-    shared = {min(of_model) for of_model in rates.values() if len(of_model) == 1}
+            lrs.setdefault(recipes[0].name, set()).update(recipe.optimizer.lr for recipe in recipes)
+    shared = {min(of_model) for of_model in lrs.values() if len(of_model) == 1}
     if shared:
-        listed = join(f"{rate:g}" for rate in sorted(shared))
+        listed = join(f"{lr:g}" for lr in sorted(shared))
         yield (
             f"Every activation of a model was trained at the same learning rate ({listed}), "
             "so the verdicts hold for that learning rate. To tune it for each activation, use a study with a grid."

@@ -13,7 +13,8 @@ from typing import NamedTuple
 from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.labels import activation_label
-from actbench.analysis.tuning import COEFFICIENT_RATE, RATE, is_extrapolated
+from actbench.analysis.tuning import is_extrapolated
+from actbench.config.optimizer import COEFFICIENT_LR_KEY, LR_KEY
 from actbench.config.placement import short_name
 from actbench.config.schema import GptSection
 from actbench.report.declared import declared_by, returned_expression
@@ -21,7 +22,7 @@ from actbench.report.findings import corpus_in_words
 from actbench.report.numbers import count, join, millions, plural, value_range
 from actbench.report.quantities import WORDINGS
 from actbench.report.spelling import spelled
-from actbench.report.tables.grids import recipes_with_tuned_rate
+from actbench.report.tables.grids import recipes_with_tuned_lr
 from actbench.report.tables.latex import latex
 from actbench.report.tables.scores import marked_task_titles
 from actbench.report.tables.setup import TOKENIZERS, coefficient_settings
@@ -157,8 +158,8 @@ def _optimizer(run: Run) -> str:
     optimizer, schedule = run.recipe.optimizer, run.recipe.schedule
     name = "AdamW"
     if optimizer.kind == "muon":
-        rate = f"peak learning rate {optimizer.muon_lr:g}, " if optimizer.muon_lr else ""
-        name = f"Muon for its weight matrices ({rate}momentum {optimizer.muon_momentum:g}), and otherwise AdamW"
+        lr = f"peak learning rate {optimizer.muon_lr:g}, " if optimizer.muon_lr else ""
+        name = f"Muon for its weight matrices ({lr}momentum {optimizer.muon_momentum:g}), and otherwise AdamW"
     settings = [f"β = ({optimizer.betas[0]:g}, {optimizer.betas[1]:g})", f"weight decay {optimizer.weight_decay:g}"]
     if optimizer.clip_norm:
         settings.append(f"gradient clipping at {optimizer.clip_norm:g}")
@@ -176,10 +177,10 @@ def _coefficients(models: Sequence[Cohort]) -> Iterator[str]:
     places: dict[str, dict[str, list[str]]] = {}  # description -> activation -> models
     for model in models:
         for variant in model.variants:
-            rate, schedule = coefficient_settings(variant.first).values()
-            if isinstance(rate, float):
-                description = f"have a {'constant' if schedule == 'constant' else 'peak'} learning rate of {rate:g}"
-            elif rate == "frozen":
+            lr, schedule = coefficient_settings(variant.first).values()
+            if isinstance(lr, float):
+                description = f"have a {'constant' if schedule == 'constant' else 'peak'} learning rate of {lr:g}"
+            elif lr == "frozen":
                 description = "are frozen"
             else:
                 continue
@@ -190,19 +191,19 @@ def _coefficients(models: Sequence[Cohort]) -> Iterator[str]:
         yield f"The coefficients {' and '.join(subjects)} {description}."
 
 
-def _range_of_rates(runs: Sequence[Run]) -> str:
-    rates = [run.recipe.optimizer.lr for run in runs]
-    return f"from {min(rates):g} to {max(rates):g}"
+def _range_of_lrs(runs: Sequence[Run]) -> str:
+    lrs = [run.recipe.optimizer.lr for run in runs]
+    return f"from {min(lrs):g} to {max(lrs):g}"
 
 
 def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterator[str]:
     tried = grouped((run for grid in grids for run in grid), lambda run: run.recipe.name)
-    with_tuned_rate = recipes_with_tuned_rate(grids)
-    tuned = [model for model in models if model.runs[0].recipe.name in with_tuned_rate]
-    untuned = [model for model in models if model.runs[0].recipe.name not in with_tuned_rate]
+    with_tuned_lr = recipes_with_tuned_lr(grids)
+    tuned = [model for model in models if model.runs[0].recipe.name in with_tuned_lr]
+    untuned = [model for model in models if model.runs[0].recipe.name not in with_tuned_lr]
     if tuned:
         runs = [run for model in tuned for run in tried[model.runs[0].recipe.name]]
-        ranges = grouped(tuned, lambda model: _range_of_rates(tried[model.runs[0].recipe.name]))
+        ranges = grouped(tuned, lambda model: _range_of_lrs(tried[model.runs[0].recipe.name]))
         spans = [f"{span} in {join(model.name for model in group)}" for span, group in ranges.items()]
         where = f"In {join(model.name for model in tuned)}, we" if untuned else "We"
         yield (
@@ -217,18 +218,18 @@ def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterato
                 "neighbours."
             )
     for model in untuned:
-        rates = {variant.first.recipe.optimizer.lr for variant in model.variants}
+        lrs = {variant.first.recipe.optimizer.lr for variant in model.variants}
         if all(is_extrapolated(variant.first, grids) for variant in model.variants):
             yield f"For {model.name}, each learning rate is extrapolated from the smaller models, by a power law."
-        elif len(rates) == 1:
-            yield f"In {model.name}, every activation has the peak learning rate {min(rates):g}."
+        elif len(lrs) == 1:
+            yield f"In {model.name}, every activation has the peak learning rate {min(lrs):g}."
         else:
             yield f"In {model.name}, the peak learning rates are {_by_activation(model.variants)}."
 
 
 def _tuning_of_other_keys(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Iterator[str]:
     for key in keys:
-        if "." not in key or key == RATE:  # settings of fine-tuning have no dot
+        if "." not in key or key == LR_KEY:  # settings of fine-tuning have no dot
             continue
         labels: dict[str, None] = {}
         values: dict[str, None] = {}
@@ -238,7 +239,7 @@ def _tuning_of_other_keys(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -
                 labels[spelled(activation_label(grid[0].recipe.model))] = None
                 values |= tried
         if labels:
-            setting = "the learning rate of the coefficients" if key == COEFFICIENT_RATE else key
+            setting = "the learning rate of the coefficients" if key == COEFFICIENT_LR_KEY else key
             yield f"For {join(labels)}, we tune {setting} on a separate seed, over the values {join(values)}."
 
 

@@ -35,7 +35,7 @@ from actbench.report.figures.results import (
     plot_profiles,
 )
 from actbench.report.figures.tuning import CAPTION as TUNING_CAPTION
-from actbench.report.figures.tuning import plot_tuning, varied_rate
+from actbench.report.figures.tuning import plot_tuning, varied_lr
 from actbench.report.findings import ONE_CHECKPOINT
 from actbench.report.inspection import ANALYSES, BAND, analysis_table
 from actbench.report.provenance import provenance_tables
@@ -44,7 +44,7 @@ from actbench.report.scaling import plot_scaling, scaling_table
 from actbench.report.spelling import slug
 from actbench.report.tables.costs import cost_table, speedups_of_report
 from actbench.report.tables.differences import further_differences, stated_differences, tables_by_kind
-from actbench.report.tables.grids import recipe_grid_table, recipes_with_tuned_rate
+from actbench.report.tables.grids import recipe_grid_table, recipes_with_tuned_lr
 from actbench.report.tables.league import league_table
 from actbench.report.tables.main import main_table
 from actbench.report.tables.setup import setup_tables
@@ -159,8 +159,8 @@ class Contents:
             cohort for cohort in comparison_set.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint
         ]
         losses: list[Picture] = []
-        tuned = recipes_with_tuned_rate(grids)
-        if varied_rate(grids, recipe_keys):
+        tuned = recipes_with_tuned_lr(grids)
+        if varied_lr(grids, recipe_keys):
             plot = partial(plot_tuning, grids, recipe_keys, self.colour_of)
             losses.append(self._draw("tuning", "Loss by learning rate", TUNING_CAPTION, plot))
         for cohort in models:

@@ -18,7 +18,7 @@ from actbench.analysis.claims import PlannedMean
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.rates import extrapolated_rate
+from actbench.analysis.learning_rates import extrapolated_lr
 from actbench.config import Recipe
 from actbench.config.placement import activation_in_label, as_label, short_name
 from actbench.config.sizes import apart_from_size
@@ -156,13 +156,13 @@ class Graph:
     def _with_grid_results(self, node: TunedNode) -> tuple[TunedNode, list[Plan | ImportPlan]]:
         """Extends and interpolates the node's grid. Returns the updated node and the plans of the added tuning runs."""
         tuning_plans = []
-        while (rate := node.grid.next_rate()) is not None:
-            plan = self._with_lr(node.plan, rate)
+        while (lr := node.grid.next_lr()) is not None:
+            plan = self._with_lr(node.plan, lr)
             tuning_plan = self.replanned(plan, _for_tuning(plan.recipe))
             tuning_plans.append(tuning_plan)
-            node = replace(node, plans=(*node.plans, plan), grid=node.grid.with_point(rate, tuning_plan.folder))
-        if node.at_vertex is None and (rate := node.grid.vertex()) is not None:
-            node = replace(node, at_vertex=self._with_lr(node.plan, rate))
+            node = replace(node, plans=(*node.plans, plan), grid=node.grid.with_point(lr, tuning_plan.folder))
+        if node.at_vertex is None and (lr := node.grid.vertex()) is not None:
+            node = replace(node, at_vertex=self._with_lr(node.plan, lr))
         return node, tuning_plans
 
     def _with_extrapolated_lr(self, node: ExtrapolatedNode) -> tuple[ExtrapolatedNode, list[Plan | ImportPlan]]:
@@ -173,9 +173,9 @@ class Graph:
         updated = [self._with_grid_results(each) for each in node.smaller]
         node = replace(node, smaller=tuple(each for each, _ in updated))
         if all(each.best is not None for each in node.smaller):
-            rates = {each.parameters: each.plan.recipe.optimizer.lr for each in node.smaller}
-            plan = self._with_lr(node.plan, extrapolated_rate(rates, node.parameters))
-            node = replace(node, plans=(plan,), has_rate=True)
+            lrs = {each.parameters: each.plan.recipe.optimizer.lr for each in node.smaller}
+            plan = self._with_lr(node.plan, extrapolated_lr(lrs, node.parameters))
+            node = replace(node, plans=(plan,), has_lr=True)
         return node, [plan for _, plans in updated for plan in plans]
 
     def replanned(self, plan: Plan | ImportPlan, recipe: Recipe) -> Plan | ImportPlan:
@@ -191,8 +191,8 @@ class Graph:
             folder = folder_of(recipe, self.runs, plan.tokens, plan.set_facts)
         return replace(plan, recipe=recipe, folder=folder)
 
-    def _with_lr(self, plan: Plan | ImportPlan, rate: float) -> Plan | ImportPlan:
-        optimizer = plan.recipe.optimizer.model_copy(update={"lr": rate})
+    def _with_lr(self, plan: Plan | ImportPlan, lr: float) -> Plan | ImportPlan:
+        optimizer = plan.recipe.optimizer.model_copy(update={"lr": lr})
         return self.replanned(plan, plan.recipe.model_copy(update={"optimizer": optimizer}))
 
     def _shorter_nodes(self, nodes: Sequence[Node]) -> Iterator[Node]:
@@ -315,7 +315,7 @@ def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph
         if tuning_plans:
             grid = Grid(
                 tuning_runs=tuple(plan.folder for plan in tuning_plans),
-                rates=tuple(point.optimizer.lr for point in points),
+                lrs=tuple(point.optimizer.lr for point in points),
                 extensions=MAX_EXTENSIONS if job.extend_grid else 0,
                 interpolates=job.interpolate_grid,
             )

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from actbench.analysis.rates import vertex_rate
+from actbench.analysis.learning_rates import vertex_lr
 from actbench.store import Run
 
 
@@ -16,7 +16,7 @@ class Grid:
     """
 
     tuning_runs: tuple[Path, ...]
-    rates: tuple[float, ...]
+    lrs: tuple[float, ...]
     extensions: int = 0
     interpolates: bool = False
 
@@ -28,7 +28,7 @@ class Grid:
         ended = all(point in losses or run.diverged for point, run in enumerate(runs))
         return min(losses, key=lambda point: losses[point]) if ended and losses else None
 
-    def next_rate(self) -> float | None:
+    def next_lr(self) -> float | None:
         """Returns the next learning rate to add, one step beyond the best, if the best is at an end of the grid.
 
         Returns None if the grid needs no extension, or if `extensions` is used up. If every tuning run has diverged,
@@ -36,28 +36,28 @@ class Grid:
         """
         if not self.extensions:
             return None
-        rates = sorted(set(self.rates))
+        lrs = sorted(set(self.lrs))
         if self.best is not None:
-            best = self.rates[self.best]
+            best = self.lrs[self.best]
         elif all(Run(folder).diverged for folder in self.tuning_runs):
-            best = rates[0]
+            best = lrs[0]
         else:
             return None
-        if rates[0] < best < rates[-1]:
+        if lrs[0] < best < lrs[-1]:
             return None
-        neighbour = rates[1] if best == rates[0] else rates[-2]
+        neighbour = lrs[1] if best == lrs[0] else lrs[-2]
         return float(f"{best * best / neighbour:.3g}")
 
-    def with_point(self, rate: float, tuning_run: Path) -> "Grid":
+    def with_point(self, lr: float, tuning_run: Path) -> "Grid":
         """Returns the grid with one more learning rate, which uses up one extension."""
         tuning_runs = (*self.tuning_runs, tuning_run)
-        return replace(self, tuning_runs=tuning_runs, rates=(*self.rates, rate), extensions=self.extensions - 1)
+        return replace(self, tuning_runs=tuning_runs, lrs=(*self.lrs, lr), extensions=self.extensions - 1)
 
     def vertex(self) -> float | None:
         """Returns the interpolated learning rate; None without `interpolates`, or until the tuning runs have ended."""
         if not self.interpolates or self.best is None:
             return None
         losses = {}
-        for rate, run in zip(self.rates, map(Run, self.tuning_runs), strict=True):
-            losses[rate] = run.summary["validation_loss"] if run.manifest else None
-        return vertex_rate(losses)
+        for lr, run in zip(self.lrs, map(Run, self.tuning_runs), strict=True):
+            losses[lr] = run.summary["validation_loss"] if run.manifest else None
+        return vertex_lr(losses)

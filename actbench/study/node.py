@@ -98,7 +98,7 @@ class ExtrapolatedNode(Node):
     """A run whose learning rate is extrapolated from the tuned learning rates of the `smaller` models."""
 
     smaller: tuple[TunedNode, ...]
-    has_rate: bool = False  # while False, the plan has the grid's first learning rate as a placeholder
+    has_lr: bool = False  # while False, the plan has the grid's first learning rate as a placeholder
 
     @property
     def tuning_runs(self) -> tuple[Path, ...]:
@@ -106,7 +106,7 @@ class ExtrapolatedNode(Node):
 
     @property
     def best(self) -> int | None:
-        return 0 if self.has_rate else None
+        return 0 if self.has_lr else None
 
 
 @dataclass(frozen=True)

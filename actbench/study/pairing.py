@@ -61,7 +61,7 @@ def _requiring_corpora(graph: Graph, hashes: frozenset[str]) -> Graph:
             tuning_runs = tuple(moved[folder].folder for folder in node.tuning_runs)
             changes |= {"grid": replace(node.grid, tuning_runs=tuning_runs), "at_vertex": None}
         if isinstance(node, ExtrapolatedNode):
-            changes |= {"smaller": tuple(map(with_moved_runs, node.smaller)), "has_rate": False}
+            changes |= {"smaller": tuple(map(with_moved_runs, node.smaller)), "has_lr": False}
         return replace(node, **changes)
 
     return replace(graph, nodes=tuple(map(with_moved_runs, graph.nodes))).extended()

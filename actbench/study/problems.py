@@ -18,6 +18,7 @@ from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
+from actbench.config.optimizer import LR_KEY
 from actbench.config.placement import activation_in_label, short_name
 from actbench.errors import BadInput, nearest
 from actbench.files import why_no_folder
@@ -32,7 +33,7 @@ from actbench.study.follow_ups import (
     expected_runs,
 )
 from actbench.study.reading.claimed import Problems, unmeasured
-from actbench.study.schema import RATE, Experiment, Study, keys_of
+from actbench.study.schema import Experiment, Study, keys_of
 from actbench.study.shorter import why_not_shortened
 from actbench.training.hf.import_model import PREFIX
 
@@ -215,13 +216,13 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
         elif "." not in name or "," in name:
             yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
 
-    rates = set(map(str, experiment.grid.get(RATE, ())))  # as text: an invalid value may be an unhashable list
-    hint = f"as in grid: {{{RATE}: [2e-3, 4e-3, 8e-3]}}"
-    if experiment.interpolate_grid and (len(experiment.grid) > 1 or len(rates) < 3):
-        yield f"{key}.interpolate_grid", f"needs a grid with three values of {RATE} or more, and no other key", hint
+    lrs = set(map(str, experiment.grid.get(LR_KEY, ())))  # as text: an invalid value may be an unhashable list
+    hint = f"as in grid: {{{LR_KEY}: [2e-3, 4e-3, 8e-3]}}"
+    if experiment.interpolate_grid and (len(experiment.grid) > 1 or len(lrs) < 3):
+        yield f"{key}.interpolate_grid", f"needs a grid with three values of {LR_KEY} or more, and no other key", hint
     for option in ("extend_grid", "extrapolate_grid"):
-        if getattr(experiment, option) and (len(experiment.grid) > 1 or len(rates) < 2):
-            yield f"{key}.{option}", f"needs a grid with several values of {RATE}, and no other key", hint
+        if getattr(experiment, option) and (len(experiment.grid) > 1 or len(lrs) < 2):
+            yield f"{key}.{option}", f"needs a grid with several values of {LR_KEY}, and no other key", hint
     if experiment.grid and experiment.recipe.startswith(PREFIX):
         yield f"{key}.grid", "a published model is not trained, so there is nothing to tune", "leave it out"
 

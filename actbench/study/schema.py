@@ -15,8 +15,6 @@ from actbench.config.approximation import ApproximationSection
 from actbench.config.section import PathText, PositiveFloat, Section, Several
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp
 
-RATE = "optimizer.lr"  # the only key whose grid can be extended, interpolated or extrapolated
-
 
 def keys_of(axis: str) -> list[str]:
     """Splits the name of an axis, such as "model.d_model, model.d_ff", into its recipe keys."""

@@ -7,9 +7,9 @@ from pathlib import Path
 import yaml
 
 from actbench.config import dump
+from actbench.config.optimizer import LR_KEY
 from actbench.config.placement import is_scaled
 from actbench.store.atomic import write_text
-from actbench.study.schema import RATE
 from actbench.trial.request import Trial
 from actbench.trial.scales import Scaled, label_among
 
@@ -28,7 +28,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
         experiment: dict[str, object] = {"recipe": file}
         if trial.mode.tunes_lr:
             learning_rates = [factor * recipe.optimizer.lr for factor in LR_FACTORS]
-            experiment |= {"grid": {RATE: learning_rates}, "extend_grid": True, "interpolate_grid": True}
+            experiment |= {"grid": {LR_KEY: learning_rates}, "extend_grid": True, "interpolate_grid": True}
         written = [trial.specs[each.activation].model_dump() for each in scaled]
         axes = {"seed": seeds, "model.activation": written}
         experiments.append({**experiment, "axes": axes})

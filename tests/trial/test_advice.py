@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from actbench.analysis.estimates import Estimate
-from actbench.analysis.rates import vertex_rate
+from actbench.analysis.learning_rates import vertex_lr
 from actbench.analysis.statistics import Difference, corrected, t_test
 from actbench.analysis.trials import WINS, Evidence, course, seeds_to_decide
 from actbench.analysis.verdicts import ENOUGH_PAIRS, MARGIN
@@ -76,7 +76,7 @@ def cost_of_tuning(rng, sd, choose):
     return excess(choose(losses))
 
 
-def last_trend(rng, truths, sd, choose=vertex_rate):
+def last_trend(rng, truths, sd, choose=vertex_lr):
     truths = [truth + cost_of_tuning(rng, sd, choose) - cost_of_tuning(rng, sd, choose) for truth in truths]
     seeds, trend = ENOUGH_PAIRS, None
     while seeds and trend is None:

@@ -103,7 +103,7 @@ def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
         _check_sizes(name, splits)
         facts = {
             "task": name,
-            "source": "stand-in made from held-out text, not a public benchmark",
+            "source": "stand-in task made from the held-out data, not a public benchmark",
             "how": HOW[name],
             "seed": SEED,
             "subset": False,

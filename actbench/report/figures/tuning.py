@@ -6,13 +6,13 @@ from pathlib import Path
 import numpy as np
 
 from actbench.analysis.cohorts import cohorts, grouped
-from actbench.analysis.tuning import COEFFICIENT_RATE, RATE
+from actbench.config.optimizer import COEFFICIENT_LR_KEY, LR_KEY
 from actbench.report.figures.colours import variant_colours
 from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
 from actbench.report.tables.table import value_at
 from actbench.store import Run
 
-RATES = {RATE: "peak learning rate", COEFFICIENT_RATE: "learning rate of coefficients"}
+LR_LABELS = {LR_KEY: "peak learning rate", COEFFICIENT_LR_KEY: "learning rate of coefficients"}
 CAPTION = (
     "Validation loss on the tuning seed. If the grid also varies other keys, each point uses their best values. Runs "
     "that "
@@ -25,7 +25,7 @@ def plot_tuning(grids: Sequence[Sequence[Run]], keys: Sequence[str], colour_of: 
 
     `grids` holds the runs of each search. `keys` are the recipe keys that vary, and must include a learning rate.
     """
-    key = varied_rate(grids, keys)
+    key = varied_lr(grids, keys)
     assert key is not None
     finished = [[run for run in grid if run.manifest and _value(run, key)] for grid in grids]
     grid_of = {runs[0]: runs for runs in finished if runs}
@@ -34,18 +34,18 @@ def plot_tuning(grids: Sequence[Sequence[Run]], keys: Sequence[str], colour_of: 
         colour_of = {**variant_colours((each.label, each) for each in model.variants), **colour_of}
         lines = []
         for variant in model.variants:
-            by_rate = grouped(grid_of[variant.first], lambda run: _value(run, key))
-            rates = sorted(by_rate)
-            losses = [min(run.summary["validation_loss"] for run in by_rate[rate]) for rate in rates]
-            lines.append(Line(variant.label, colour_of[variant.label], np.array(rates), np.array(losses), width=1.1))
-        ticks = sorted({float(rate) for line in lines for rate in line.x})
-        panels.append(LinePanel(model.name, RATES[key], "loss (nats)", lines, "x", x_ticks=ticks))
+            by_lr = grouped(grid_of[variant.first], lambda run: _value(run, key))
+            lrs = sorted(by_lr)
+            losses = [min(run.summary["validation_loss"] for run in by_lr[lr]) for lr in lrs]
+            lines.append(Line(variant.label, colour_of[variant.label], np.array(lrs), np.array(losses), width=1.1))
+        ticks = sorted({float(lr) for line in lines for lr in line.x})
+        panels.append(LinePanel(model.name, LR_LABELS[key], "loss (nats)", lines, "x", x_ticks=ticks))
     save(line_figure(panels), path)
 
 
-def varied_rate(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> str | None:
+def varied_lr(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> str | None:
     """Returns the key of the first learning rate that a grid search varied, or None."""
-    for key in RATES:
+    for key in LR_LABELS:
         if key in keys and any(len({_value(run, key) for run in grid}) > 1 for grid in grids):
             return key
     return None

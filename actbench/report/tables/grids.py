@@ -7,7 +7,7 @@ from statistics import fmean
 
 from actbench.analysis.cohorts import Cohort, cohorts, setup
 from actbench.analysis.comparisons import ComparisonSet
-from actbench.analysis.tuning import RATE
+from actbench.config.optimizer import LR_KEY
 from actbench.report.numbers import LOSS, SCORE, fixed, join, value_range
 from actbench.report.tables.scores import ACTIVATION, MODEL, TASK, row_of
 from actbench.report.tables.table import Table, number, text, value_at
@@ -54,13 +54,13 @@ def edge_notes(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> list[str]
             if named := join(f"{each.label} ({value_at(each.first.info['recipe'], key)})" for each in at_edge):
                 places.append(f"{named} in {cohort.name}")
         if places:
-            remedy = "With extend_grid, the study" if list(keys) == [RATE] else "A wider grid"
+            remedy = "With extend_grid, the study" if list(keys) == [LR_KEY] else "A wider grid"
             where = "; ".join(places)
             notes.append(f"The best {key} is at the grid's edge for {where}. {remedy} may find a better one.")
     return notes
 
 
-def recipes_with_tuned_rate(grids: Sequence[Sequence[Run]]) -> set[str]:
+def recipes_with_tuned_lr(grids: Sequence[Sequence[Run]]) -> set[str]:
     """Returns the names of the recipes for which a grid search tried more than one peak learning rate."""
     return {grid[0].recipe.name for grid in grids if len({run.recipe.optimizer.lr for run in grid}) > 1}
 

@@ -39,9 +39,7 @@ def main_table(comparison_set: ComparisonSet, tuned: Collection[str] = ()) -> Ta
     for model, comparisons in by_model.items():
         on_tasks = _means_over_tasks(comparison_set, model)
         records = [_record(comparison, on_tasks) for comparison in comparisons]
-        for heading, shown in _columns(
-            comparisons, records, on_tasks, has_tuned_rate=model.runs[0].recipe.name in tuned
-        ):
+        for heading, shown in _columns(comparisons, records, on_tasks, has_tuned_lr=model.runs[0].recipe.name in tuned):
             columns.append(Column(heading, True, _cell_at(model.name, heading), str, group=_heading(model)))
             for record, cell in zip(records, shown, strict=True):
                 cells.setdefault(record["activation"], {})[model.name, heading] = cell
@@ -111,7 +109,7 @@ def _columns(
     records: Sequence[Mapping[str, Any]],
     on_tasks: Mapping[Suite, Mapping[str, Comparison]],
     *,
-    has_tuned_rate: bool,
+    has_tuned_lr: bool,
 ) -> Iterator[tuple[str, list[str]]]:
     """Yields the heading and the cells of each column of one model."""
     digits = _digits(comparisons, usual=3)
@@ -122,7 +120,7 @@ def _columns(
     yield "loss", [fixed(digits)(loss) if cell == NOTHING else cell for loss, cell in zip(losses, marked, strict=True)]
     if any(comparison.finding for comparison in comparisons):
         yield "Δ (95% CI)", [_difference(comparison, digits) for comparison in comparisons]
-    yield "tuned LR" if has_tuned_rate else "LR", [f"{record['lr']:.3g}" for record in records]
+    yield "tuned LR" if has_tuned_lr else "LR", [f"{record['lr']:.3g}" for record in records]
     milliseconds = [1000 * record["seconds_per_step"] for record in records]
     yield "ms/step", list(map(fixed(max(0, 2 - math.floor(math.log10(min(milliseconds))))), milliseconds))
     for suite, by_label in on_tasks.items():

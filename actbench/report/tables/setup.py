@@ -246,9 +246,9 @@ def coefficient_settings(run: Run) -> Settings:
     if not run.info["model"]["activation_parameters"]:
         return {"learning rate of coefficients": None, "schedule of coefficients": None}
     multiplier = settings.lr_multiplier or declared_by(run).lr_multiplier
-    rate = settings.lr or (float(f"{optimizer.lr * multiplier:.3g}") if multiplier else "as the activation sets it")
+    lr = settings.lr or (float(f"{optimizer.lr * multiplier:.3g}") if multiplier else "as the activation sets it")
     return {
-        "learning rate of coefficients": "frozen" if settings.frozen else rate,
+        "learning rate of coefficients": "frozen" if settings.frozen else lr,
         "schedule of coefficients": run.recipe.schedule.kind if settings.schedule == "same" else "constant",
     }
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from actbench.analysis.rates import extrapolated_rate, vertex_rate
+from actbench.analysis.learning_rates import extrapolated_lr, vertex_lr
 
 
 @pytest.mark.parametrize(
@@ -19,7 +19,7 @@ from actbench.analysis.rates import extrapolated_rate, vertex_rate
     ],
 )
 def test_the_vertex_needs_a_loss_on_each_side_of_the_best(losses, rate):
-    assert vertex_rate(losses) == rate
+    assert vertex_lr(losses) == rate
 
 
 @pytest.mark.parametrize(
@@ -34,4 +34,4 @@ def test_the_vertex_needs_a_loss_on_each_side_of_the_best(losses, rate):
     ],
 )
 def test_a_larger_model_gets_the_learning_rate_of_a_power_law(rates, rate):
-    assert extrapolated_rate(rates, 1600) == rate
+    assert extrapolated_lr(rates, 1600) == rate
