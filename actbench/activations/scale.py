@@ -17,7 +17,7 @@ Shapes: R rows of F inputs.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -60,6 +60,16 @@ class Match(NamedTuple):
 
 
 OF_BLOCK = Match(UNSCALED, "a custom feed-forward block has no scale to match, so it is trained unscaled")
+DIFFERS_BY_LAYER = Match(UNSCALED, "no constants match its scale in all layers, so it is trained unscaled")
+
+
+def shared(matches: Sequence[Match]) -> Match:
+    """Returns the first layer's match if its constants suit every layer, and otherwise no scaling."""
+    first = matches[0]
+    for other in matches:
+        if not all(math.isclose(a, b, rel_tol=NEGLIGIBLE) for a, b in zip(first.scale, other.scale, strict=True)):
+            return DIFFERS_BY_LAYER
+    return first
 
 
 @torch.no_grad()

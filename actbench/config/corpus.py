@@ -35,6 +35,8 @@ class FilesCorpus(Section):
     """the maximum number of training tokens to read, rounded up to a whole document"""
     literal_end_of_text: bool = False
     """treats the string `<|endoftext|>` as ordinary text instead of as the end of a document"""
+    validate_on_test: bool = False
+    """adds test files to the validation data. By default, a `test.txt` beside a `valid.txt` is not used at all"""
 
 
 class HubCorpus(Section):

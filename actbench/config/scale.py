@@ -12,7 +12,7 @@ import math
 from typing import TYPE_CHECKING, Any
 
 from actbench.activations import code_hash, create, get
-from actbench.activations.arguments import is_block, per_layer
+from actbench.activations.arguments import in_layer, is_block, per_layer
 from actbench.activations.constructor import is_gated, suitable_width
 from actbench.config.model import ActivationSpec, BertSection, GptSection, MatchedScale
 from actbench.config.placement import POOLER, Spec, with_layer_specs, written_placement
@@ -84,17 +84,16 @@ def input_std(model: BertSection | GptSection) -> float:
 
 
 def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) -> Match:
-    from actbench.activations.scale import OF_BLOCK
+    from actbench.activations.scale import OF_BLOCK, shared
 
     if is_block(options):
         return OF_BLOCK
     width = model.d_ff
     if get(name).whole_row and is_gated(get(name), options) and model.ffn_width != "fixed":
         width = 2 * width // 3  # roughly the gated block's width, on which a function of the whole vector may depend
-    match = _cached_match(name, code_hash(name, options=options), json.dumps(options), width, input_std(model))
-    if per_layer(options) and not match.caveat:
-        return match._replace(caveat="it differs by layer, and all layers get the constants that match layer 0")
-    return match
+    code, std = code_hash(name, options=options), input_std(model)
+    layers = range(model.n_layers if per_layer(options) else 1)
+    return shared([_cached_match(name, code, json.dumps(in_layer(options, layer)), width, std) for layer in layers])
 
 
 # A study calls this for every seed and learning rate. The hash `code` is in the cache key in case the source is edited.

@@ -12,9 +12,10 @@ from actbench.config.corpus import reads_end_literally
 from actbench.data import cache
 from actbench.data.corpus.documents import files_source, has_line_rows, unix_lines
 from actbench.data.corpus.source import Source, unless_blank
-from actbench.data.tokens.batches import Sequences, cut
+from actbench.data.tokens.batches import Sequences, cut, weighted_sample
 from actbench.data.tokens.document_encoder import Encoder
 from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, may_lose_text, unknown_share
+from actbench.data.tokens.packing import TokenData
 from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer import end_marks, load
@@ -31,11 +32,15 @@ load_tokenizer_once = lru_cache(maxsize=1)(load)  # each of a model's fine-tunin
 
 
 class Tokens(NamedTuple):
-    """A corpus's tokens (1-D, on disk), its byte count and, for text files, its word count."""
+    """A corpus's tokens (1-D, on disk), its byte count and, for text files, its word count.
+
+    `mixture` is set for the held-out data of a mixture. `n_bytes` then counts each part by its weight, like the loss.
+    """
 
     ids: Packed
     n_bytes: int
     n_words: int | None
+    mixture: TokenData | None = None
 
 
 class TextIdentity(TypedDict):
@@ -76,7 +81,10 @@ class Text:
         if self.parent.imported:
             message = f"{self.parent.id} is a pretrained checkpoint: its training data is not known"
             raise BadInput(Problem(message, hint="give a corpus with --corpus"))
-        return {"text": self.parent.info["data"]["hash"], "held_out": True}
+        text = self.parent.info["data"]["hash"]
+        if "parts" in self.parent.info["data"]:  # earlier versions weighted the parts by size
+            text = identity_hash({"text": text, "parts": "weighted"})
+        return {"text": text, "held_out": True}
 
     @property
     def record(self) -> DataRecord:
@@ -116,7 +124,7 @@ class Text:
             hint = "" if self.length is None else "actbench eval perplexity --length N reads shorter ones"
             message = f"{self.name}: shorter than one sequence of {recipe.batch.length} tokens"
             raise BadInput(Problem(message, hint=hint))
-        return sequences, tokens
+        return weighted_sample(sequences, tokens.mixture) if tokens.mixture else sequences, tokens
 
     def trained_share(self) -> float | None:
         """Returns the fraction of the corpus that occurs in the model's training data, or None if that is unavailable.
@@ -211,7 +219,9 @@ class Text:
         if isinstance(data.validation, FileTokens):
             return self._decoded(data.validation)
         if "parts" in data.facts:
-            log.warning("the mixture's parts are weighted by size here, but by their weights in the validation loss")
+            sizes = [part["splits"]["validation"] for part in data.facts["parts"]]
+            bytes_per_token = np.average([size["bytes"] / size["tokens"] for size in sizes], weights=data.weights)
+            return Tokens(data.validation, round(bytes_per_token * len(data.validation)), None, mixture=data)
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
 
 

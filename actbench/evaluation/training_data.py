@@ -1,11 +1,11 @@
 """Finds the tokens that a finished run was trained on, and how much of an evaluation corpus occurs among them."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
-from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus
+from actbench.config.corpus import Corpus, HubCorpus, MixtureCorpus
 from actbench.data import cache
 from actbench.data.corpus.builtin import how_to_restore
 from actbench.data.corpus.split_names import validation_files
@@ -52,12 +52,10 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
     if settings.file is not None:  # the original file may have been moved or removed
         settings = settings.model_copy(update={"file": str(run.file(TOKENIZER))})
     data = prepare(recipe.corpus, settings, recipe.validation.fraction)
-    if data.hash != tokens_hash(run):  # runs older than `literal_end_of_text` always read the token literally
-        with muted():
-            data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction)
-    if data.hash != tokens_hash(run):
-        with muted():
-            data = prepare(recipe.corpus, settings, recipe.validation.fraction, document_characters=READ_UNTIL_0_7)
+    for corpus, document_characters in _earlier_readings(recipe.corpus):
+        if data.hash != tokens_hash(run):
+            with muted():
+                data = prepare(corpus, settings, recipe.validation.fraction, document_characters=document_characters)
     if data.hash != tokens_hash(run):
         changed = "has changed since it was trained, or is now read or split differently"
         hint = "give a corpus with --corpus"
@@ -67,12 +65,18 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
     return data
 
 
-def _read_literally(corpus: Corpus) -> Corpus:
+def _earlier_readings(corpus: Corpus) -> Iterator[tuple[Corpus, int | None]]:
+    """Yields the ways in which earlier releases read a corpus: its settings, and the characters read per document."""
+    with_test = _switched_on(corpus, "validate_on_test")  # until 0.7
+    yield with_test, READ_UNTIL_0_7
+    yield _switched_on(with_test, "literal_end_of_text"), READ_UNTIL_0_7  # before that key existed
+
+
+def _switched_on(corpus: Corpus, key: str) -> Corpus:
+    """Returns the corpus with this key set to true, in every part that has the key."""
     if isinstance(corpus, MixtureCorpus):
-        return corpus.model_copy(update={"parts": [_read_literally(part) for part in corpus.parts]})
-    if isinstance(corpus, FilesCorpus | HubCorpus):
-        return corpus.model_copy(update={"literal_end_of_text": True})
-    return corpus
+        return corpus.model_copy(update={"parts": [_switched_on(part, key) for part in corpus.parts]})
+    return corpus.model_copy(update={key: True}) if hasattr(corpus, key) else corpus
 
 
 def trained_share(run: Run, text: Callable[[], Packed], text_hash: str, *, is_held_out: bool = False) -> float | None:

@@ -45,7 +45,11 @@ def prepare_with_parent(recipe: Recipe, runs: Path) -> tuple[Recipe, TokenData, 
         shares = {"corpus": _held_out_share(run, tokens)}
         for name, text in sets.items():
             shares[f"validation.sets.{name}"] = _share_of_set(run, text)
-        _check(run, shares, is_relative=run in relatives)
+        _check(run, shares)
+        if shares["corpus"] is None:
+            _check_cannot_overlap(run, sources, is_relative=run in relatives)
+        if None in shares.values():
+            log.log(NOTICE, f"the corpus of {run.id} is missing, so the validation data is only compared by file hash")
     return recipe, tokens, sets
 
 
@@ -92,10 +96,9 @@ def _share_of_set(run: Run, text: ValidationSet) -> float | None:
     return share_in_files(run, text.facts["corpus"]) if share is None else share
 
 
-def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -> None:
+def _check(run: Run, shares: Mapping[str, float | None]) -> None:
     """Raises BadInput if the run was trained on the validation data.
 
-    Also raises BadInput if the run was trained on this corpus (`is_relative`) and the overlap cannot be measured.
     `shares` maps the key of each validation set to the fraction of it that the run was trained on, or None if unknown.
     """
     for key, share in shares.items():
@@ -103,10 +106,20 @@ def _check(run: Run, shares: Mapping[str, float | None], *, is_relative: bool) -
             message = f"{run.id} was trained on {share:.0%} of the validation data"
             hint = "validate on other data, such as a valid.txt beside train.txt; to extend the corpus, use a mixture"
             raise BadInput(Problem(message, key=key, hint=hint))
-    if is_relative and shares["corpus"] is None:
+
+
+def _check_cannot_overlap(run: Run, sources: list[dict[str, Any]], *, is_relative: bool) -> None:
+    """Raises BadInput if the run, whose corpus is missing, may have been trained on the data that is now held out.
+
+    `is_relative` says that the two corpora share a file or a data set. Otherwise, the user vouches for validation files
+    by naming them, but cannot know which documents `validation.fraction` holds out.
+    """
+    hint = "restore that corpus, or copy the cache that has it"
+    if is_relative:
         message = f"{run.id} was trained on part of this corpus, and its own corpus is needed to find which part"
-        raise BadInput(Problem(message, key="corpus", hint="restore that corpus, or copy the cache that has it"))
-    if None in shares.values():
-        log.log(
-            NOTICE, f"the corpus of {run.id} is not on this machine, so overlap with validation data is not checked"
-        )
+        raise BadInput(Problem(message, key="corpus", hint=hint))
+    is_split_by_fraction = any(source["source"] != "builtin" and not held_out_files(source) for source in sources)
+    if is_split_by_fraction and run.recipe.corpus.source not in ("builtin", "recall"):
+        message = f"the corpus of {run.id} is missing, so the held-out data cannot be checked against it"
+        hint += "; or put data that the run has not seen into a valid.txt beside train.txt"
+        raise BadInput(Problem(message, key="corpus", hint=hint))

@@ -130,7 +130,8 @@ def test_a_run_records_how_often_each_part_was_read(actbench, mixed):
     mixture = json.loads(done.stdout)["mixture"]
     assert sum(part["sequences"] for part in mixture.values()) == 48
     assert 0 < mixture["0"]["epochs"] < mixture["1"]["epochs"]
-    assert "parts are weighted by size" in actbench("eval", "perplexity", "mixed", check=0).stderr
+    (scored,) = json.loads(actbench("eval", "perplexity", "mixed", "--json", check=0).stdout)["results"]
+    assert scored["loss"] == pytest.approx(json.loads(done.stdout)["validation_loss"], abs=1e-5), "weighted alike"
 
 
 @pytest.mark.parametrize("layout", ["llama", "gpt2"])

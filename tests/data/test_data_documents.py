@@ -13,6 +13,7 @@ import pyarrow
 import pyarrow.parquet
 import pytest
 
+from actbench.config.corpus import FilesCorpus
 from actbench.data.corpus import documents
 from actbench.data.corpus.documents import files_source
 from actbench.data.corpus.split_names import check_none_is_missed, validation_files
@@ -372,6 +373,20 @@ def test_a_validation_file_is_held_out_beside_a_training_file_and_else_refused()
             assert refusal(check_none_is_missed, paths).startswith(f"{paths[-1]}: "), names
         else:
             check_none_is_missed(paths)
+
+
+@pytest.mark.parametrize("layout", ["c/{}.txt", "c/wiki.{}.txt", "c/{}/part-0.txt"])
+def test_a_test_split_is_used_only_if_there_is_no_validation_split(layout):
+    train, valid, test = map(layout.format, ("train", "valid", "test"))
+    write_names(train, valid, test)
+
+    def used(*files, **keys):
+        source = documents.open_source(FilesCorpus(source="files", files=list(files), **keys))
+        return {str(path) for path in source.paths}
+
+    assert used("c") == {train, valid}
+    assert used(train, test) == {train, test}
+    assert used("c", validate_on_test=True) == {train, valid, test}
 
 
 def test_a_file_that_joins_two_splits_is_in_neither():

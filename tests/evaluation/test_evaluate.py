@@ -144,6 +144,18 @@ def test_a_file_that_was_trained_on_is_recognised_after_it_has_moved(tiny_recipe
     assert Text(run, (str(moved),)).trained_share() == 1
 
 
+def test_a_run_that_validated_on_the_test_file_too_still_has_its_held_out_text(tiny_recipe, tmp_path, monkeypatch):
+    for seed, split in enumerate(("train", "valid", "test")):
+        (tmp_path / f"{split}.txt").write_text(prose(seed, 3000))
+    corpus = f"corpus.files=[{tmp_path}/*.txt]"
+    run = Run(train(tiny_recipe("gpt", budget={"steps": 1}), corpus, "corpus.validate_on_test=true").folder)
+    del run.info["recipe"]["corpus"]["validate_on_test"]  # as earlier releases recorded it
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "empty"))
+    _, tokens = Text(run, ()).sequences()
+    assert not run.recipe.corpus.validate_on_test
+    assert tokens.n_bytes == sum((tmp_path / name).stat().st_size for name in ("valid.txt", "test.txt"))
+
+
 def test_a_run_that_read_more_of_a_long_document_still_has_its_held_out_text(tiny_recipe, tmp_path, monkeypatch):
     (tmp_path / "a.txt").write_text(prose(0, 50_000))
     corpus = (f"corpus.files=[{tmp_path / 'a.txt'}]", "corpus.max_tokens=1000")

@@ -73,3 +73,17 @@ def test_a_shared_file_is_refused_if_the_parents_corpus_is_gone(further, tiny_re
     shutil.rmtree(tmp_path / "cache")
     second.unlink()
     assert "its own corpus is needed" in refusal(lambda: further(parent, corpus={"files": [str(first)]}))
+
+
+def test_new_files_need_a_named_validation_file_if_the_parents_corpus_is_gone(
+    further, tiny_recipe, write, monkeypatch, tmp_path
+):
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "cache"))
+    original = write(prose(0, 3000), "original.txt")
+    parent = train(tiny_recipe("gpt", corpus={"files": [str(original)]}), "budget.steps=1")
+    shutil.rmtree(tmp_path / "cache")
+    original.unlink()
+    extended = str(write(prose(0, 3000) + prose(1, 300), "train.txt"))
+    assert "cannot be checked" in refusal(lambda: further(parent, corpus={"files": [extended]}))
+    unseen = str(write(prose(2, 1000), "valid.txt"))
+    assert further(parent, corpus={"files": [extended, unseen]}).tokens.facts["splits"]["validation"]["documents"] == 1

@@ -20,7 +20,7 @@ from actbench.data.corpus.end_marks import split_blocks, split_text
 from actbench.data.corpus.line_rows import as_lines, blank_line
 from actbench.data.corpus.listing import TOKEN_IDS, expand, file_kind, file_sha256, without_copies
 from actbench.data.corpus.source import Document, Source, numbered, row_text
-from actbench.data.corpus.split_names import joined_files, validation_files
+from actbench.data.corpus.split_names import joined_files, spare_test_files, validation_files
 from actbench.data.file_formats import JSON, TEXT, begins_as_strings, json_rows, read_rows
 from actbench.data.hub import hub_source
 from actbench.data.tokens.token_files import all_or_no_token_files
@@ -48,7 +48,13 @@ def open_source(corpus: PlainCorpus, marks: Sequence[str] = ()) -> Source:
     if reads_end_literally(corpus):
         marks = ()
     if isinstance(corpus, FilesCorpus):
-        return files_source(corpus.files, corpus.text_field, marks, validation_first=bool(corpus.max_tokens))
+        return files_source(
+            corpus.files,
+            corpus.text_field,
+            marks,
+            validation_first=bool(corpus.max_tokens),
+            skip_test=not corpus.validate_on_test,
+        )
     if isinstance(corpus, HubCorpus):
         return hub_source(corpus, marks)
     facts = {"source": "builtin", "versions": builtin.frozen_text().facts["versions"]}
@@ -61,10 +67,16 @@ def under_key(key: str) -> AbstractContextManager[None]:
 
 
 def files_source(
-    patterns: list[str], text_field: str = "text", marks: Sequence[str] = (), *, validation_first: bool = False
+    patterns: list[str],
+    text_field: str = "text",
+    marks: Sequence[str] = (),
+    *,
+    validation_first: bool = False,
+    skip_test: bool = False,
 ) -> Source:
     """Opens text files. `validation_first` puts the validation files first, for a reader that stops early.
 
+    `skip_test` leaves out the test files of a corpus that also has validation files.
     Raises BadInput, listing every pattern that matches no file, or naming the first unreadable file.
     """
     paths = expand(patterns)
@@ -73,6 +85,9 @@ def files_source(
     if joined := set(joined_files(paths)):
         log.info(f"{min(joined)} is skipped: its name suggests that it joins two splits in the same folder")
         paths = [path for path in paths if path not in joined]
+    if skip_test and (test := set(spare_test_files(paths))):
+        log.info(f"{min(test)} is not used: the test split is kept out of both training and validation")
+        paths = [path for path in paths if path not in test]
     if validation_first:
         for_validation = {paths[number] for number in validation_files(paths)}
         paths.sort(key=lambda path: path not in for_validation)

@@ -25,6 +25,7 @@ NAMED_SHARE = 0.25  # split names are taken for titles if less than this fractio
 FEW = 8  # with at most this many entries, a name that mentions validation is not taken for a title
 TRAINING = "tra"  # a split is identified by its first three letters, which all spellings share
 VALIDATION = ("val", "hel", "hol")
+TEST = "tes"
 BARE = ("", "")  # the `rest` of a name that consists of the split alone, such as valid.txt
 
 _SPLIT_WORD = re.compile(
@@ -53,9 +54,10 @@ class Mention(NamedTuple):
 
 
 class Folder(NamedTuple):
-    """The entries of one folder whose names show that they are held out, or that they concatenate several splits."""
+    """The entries of one folder whose names show which split they belong to."""
 
     held_out: set[Path]  # by the three rules in the module's docstring
+    test: set[Path]  # the held-out entries that are named only for testing
     joined: set[Path]  # like train_valid.txt
 
 
@@ -65,6 +67,16 @@ def validation_files(paths: Sequence[Path]) -> tuple[int, ...]:
     for folder in _folders_of(paths):
         held_out |= folder.held_out
     return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out))
+
+
+def spare_test_files(paths: Sequence[Path]) -> list[Path]:
+    """Returns the test files, if the corpus also has validation files.
+
+    Learning rates are tuned on the validation loss, so a test split that is part of that loss is no longer unseen.
+    """
+    entries = {entry for folder in _folders_of(paths) for entry in folder.test}
+    test = [path for path in paths if _is_within(path, entries)]
+    return test if len(test) < len(validation_files(paths)) else []
 
 
 def joined_files(paths: Sequence[Path]) -> list[Path]:
@@ -139,7 +151,8 @@ def _classify_entries(entries: set[Path]) -> Folder:
     matched = _with_training_match(other_splits, training)
     splits_are_common = len(training) + len(other_splits) >= NAMED_SHARE * len(entries)
     held_out = {entry for entry in matched if splits_are_common or _cannot_be_a_title(entry, entries)}
-    return Folder(held_out, joined)
+    test = {entry for entry in held_out if all(mention.split == TEST for mention in mentions[entry])}
+    return Folder(held_out, test, joined)
 
 
 def _mentions(entry: Path) -> list[Mention]:

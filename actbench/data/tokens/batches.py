@@ -331,8 +331,7 @@ class Split:
 def sequences_for(recipe: Recipe, data: TokenData) -> Split:
     """Cuts both splits into sequences.
 
-    The validation set of a mixture is the largest sample that follows the weights and repeats no sequence. Raises
-    BadInput if the tokenizer does not suit the model, or a split is shorter than one sequence.
+    Raises BadInput if the tokenizer does not suit the model, or a split is shorter than one sequence.
     """
     if recipe.corpus.source == "recall":
         length, pairs = recipe.batch.length, recipe.corpus.pairs
@@ -347,11 +346,16 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
             raise BadInput(Problem(message, hint=_how_to_hold_out_more(recipe, data)))
         return Split(train, validation)
     starts = _starts_by_part(train, data.spans("train"))
-    held_out = _starts_by_part(validation, data.spans("validation"))
-    counts = without_repeats([len(part) for part in held_out], data.weights)
-    offsets = np.concatenate([part[:n] for part, n in zip(held_out, counts, strict=True)])
+    validation = weighted_sample(validation, data)
     order = Mixed([len(part) for part in starts], data.weights, recipe.seed)
-    return Split(replace(train, offsets=np.concatenate(starts)), replace(validation, offsets=offsets), order)
+    return Split(replace(train, offsets=np.concatenate(starts)), validation, order)
+
+
+def weighted_sample(validation: TextSequences, mixture: TokenData) -> TextSequences:
+    """Returns the largest sample of a mixture's held-out sequences that follows its weights and repeats no sequence."""
+    held_out = _starts_by_part(validation, mixture.spans("validation"))
+    counts = without_repeats([len(part) for part in held_out], mixture.weights)
+    return replace(validation, offsets=np.concatenate([part[:n] for part, n in zip(held_out, counts, strict=True)]))
 
 
 def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:

@@ -6,6 +6,7 @@ from torch import nn
 
 from actbench import swap
 from actbench.config import load_recipe
+from actbench.config.placement import is_scaled
 from actbench.evaluation.load import load
 from actbench.messages import sent_to
 from actbench.nn.build import activation_slots, skeleton
@@ -74,3 +75,11 @@ def test_swap_gives_each_layer_its_index(named):
     model = nn.Sequential(*(nn.Sequential(nn.Linear(4, 8), nn.GELU(), nn.Linear(8, 4)) for _ in range(2)))
     swap(model, "deep.py:Deeper")
     assert [block[1](torch.ones(8)).tolist() for block in model] == [[1] * 8, [3] * 8]
+
+
+def test_layers_that_need_different_constants_are_not_scale_matched(named, tiny_recipe):
+    def matched(*overrides):
+        return load_recipe(tiny_recipe("gpt"), [*overrides, "model.activation_scale=matched"]).model
+
+    assert not is_scaled(matched(f"{named}:Deeper"))
+    assert is_scaled(matched(f"{named}:ignores", "model.activation.layer_idx=per_layer"))
