@@ -100,14 +100,17 @@ def runs(where: str | None = None, folder: Folder = None) -> pd.DataFrame:
 def load(run: str | Path | Run, folder: Folder = None) -> tuple[Bert | Gpt | Finetuned, PreTrainedTokenizerFast]:
     """Returns a run's model and tokenizer. The model is on the CPU and in evaluation mode.
 
-    `model(ids)` maps unpadded token ids of shape (B, T) to logits. The logits have shape (B, T, V) for a pre-trained
-    model. A fine-tuned model returns the logits of its task. A pre-trained model does not accept an attention mask. If
-    you need a mask, export the model with `actbench runs export --to-hf`.
+    `model(ids)` maps token ids of shape (B, T) to logits. The logits have shape (B, T, V) for a pre-trained model. A
+    fine-tuned model returns the logits of its task. Padding must be on the right. A BERT masks [PAD] by itself. A
+    fine-tuned GPT needs the tokenizer's mask for a padded batch, as in `model(ids, attention=mask)`.
     """
     from actbench.evaluation import load as loading
 
     stored = (run if isinstance(run, Run) else Run(run, folder)).stored
-    return loading.load_any(stored).eval(), loading.tokenizer_of(stored)
+    model, tokenizer = loading.load_any(stored).eval(), loading.tokenizer_of(stored)
+    if stored.recipe.model.family == "bert":
+        loading.mask_padding(model, tokenizer.pad_token_id)
+    return model, tokenizer
 
 
 def swap(

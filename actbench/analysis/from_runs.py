@@ -94,9 +94,7 @@ def _conditions(run: Run, quantity: Quantity, tuned: Tuned) -> dict[str, Hashabl
     if quantity in MATRICES:
         conditions["the shapes of their matrices, on which the rank depends"] = rank_by_shape(run, quantity)
     if run.recipe.budget.minutes:
-        environment, hardware = pretraining.info["environment"], pretraining.info["hardware"]
-        machine = environment.get("processor"), environment.get("gpu"), hardware.get("threads"), hardware.get("devices")
-        conditions["their hardware, so equal training time is not an equal budget"] = machine
+        conditions["their hardware or compilation, so equal time is not an equal budget"] = pretraining.speed_conditions
     return conditions
 
 

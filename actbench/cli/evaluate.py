@@ -177,20 +177,21 @@ def perplexity(
     plans = plan_perplexities(parents, corpus, runs, literal_end_of_text, length)
     keys = ("run", "evaluation", *PERPLEXITY[1:], "trained_share", "unknown_share", "tokenizer_drops")
     measured = {plan.folder: plan.parent for plan in plans}
-    results = []
+    results, rows = [], []
     for done in evaluate(plans):
         facts = {"length": done.recipe.batch.length, **_facts(done)}  # the summary's own length, if any, overrides this
         if facts.get("trained_share") is None:  # the training data may have become available since the evaluation
             text = Text(measured[done.folder], tuple(corpus or ()), literal_end_of_text)
             facts["trained_share"] = text.trained_share()
         results.append({key: facts.get(key) for key in keys})
-    _print(results, PERPLEXITY, [_perplexity_row(result) for result in results], as_json)
+        rows.append(_perplexity_row(results[-1], is_published=measured[done.folder].imported))
+    _print(results, PERPLEXITY, rows, as_json)
     if not as_json:
         for result in results:
             _print_why_no_bits(result["run"], result["tokenizer_drops"])
 
 
-def _perplexity_row(result: dict[str, Any]) -> list[str]:
+def _perplexity_row(result: dict[str, Any], *, is_published: bool) -> list[str]:
     """Returns a result's table cells. The corpus cell warns of unknown tokens and of overlap with the training data."""
     from actbench.config.corpus import TOLERATED_SHARE
     from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN
@@ -198,6 +199,8 @@ def _perplexity_row(result: dict[str, Any]) -> list[str]:
     cells = {key: readable(key, result[key]) for key in PERPLEXITY}
     if (result["trained_share"] or 0) > TOLERATED_SHARE:
         cells["text"] += f" ({result['trained_share']:.0%} training data)"
+    if result["trained_share"] is None and not is_published:
+        cells["text"] += " (may be training data)"
     if (result["unknown_share"] or 0) > TOLERATED_UNKNOWN:
         cells["text"] += f" ({result['unknown_share']:.0%} unknown to the tokenizer)"
     return list(cells.values())

@@ -186,7 +186,9 @@ def export(
     ] = None,
     where: WhereOption = None,
     parents: Annotated[bool, typer.Option("--with-parents", help="Add the runs that these were derived from.")] = False,
-    no_weights: Annotated[bool, typer.Option("--no-weights", help="Leave the model's weights out.")] = False,
+    no_weights: Annotated[
+        bool, typer.Option("--no-weights", help="Omit the weights, and a tokenizer trained on your corpus.")
+    ] = False,
     with_checkpoints: Annotated[
         bool, typer.Option("--with-checkpoints", help="Add the training state, for resuming.")
     ] = False,

@@ -234,7 +234,9 @@ def report(study: StudyOptions) -> None:
 def export(
     study: Annotated[Path, typer.Argument(help="A study that has run: its file or its name.")],
     output: Annotated[Path, typer.Option("--output", "-o", help="The archive to write, FILE.tar.")],
-    no_weights: Annotated[bool, typer.Option("--no-weights", help="Leave the models' weights out.")] = False,
+    no_weights: Annotated[
+        bool, typer.Option("--no-weights", help="Omit the weights, and tokenizers trained on your corpus.")
+    ] = False,
     keep_paths: Annotated[
         bool, typer.Option("--keep-paths", help="Keep your local paths in the runs' records.")
     ] = False,

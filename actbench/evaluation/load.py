@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from safetensors import SafetensorError
@@ -40,6 +42,19 @@ def recipe_of(run: Run) -> Recipe:
     """Returns the run's recipe, with user-defined activations pointing to the run's own copies of their files."""
     recipe = with_copied_files(run.recipe, run.file)
     return recipe.model_copy(update={"model": as_trained(recipe.model, run.info.get("code", {}))})
+
+
+def mask_padding(bert: nn.Module, pad_id: int) -> None:
+    """Makes a BERT ignore padding tokens whenever it is called without an attention mask."""
+    bert.register_forward_pre_hook(partial(_with_attention_mask, pad_id), with_kwargs=True)
+
+
+def _with_attention_mask(pad_id: int, bert: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    given = inspect.signature(bert.forward).bind(*args, **kwargs).arguments
+    is_token = given["tokens"] != pad_id
+    if given.get("attention") is None and not is_token.all():
+        given["attention"] = is_token
+    return (), given
 
 
 def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
@@ -118,7 +133,7 @@ def device_of(run: Run) -> str:
 def load(run: Run) -> Bert | Gpt:
     """Loads a pre-trained run's model. Raises BadInput for any other kind of run, or if the weights do not load."""
     check_pretrained(run)
-    model = _untrained(run, run.info["data"]["vocabulary_size"], run.recipe.finetuning_length)
+    model = load_untrained(run, run.info["data"]["vocabulary_size"], run.recipe.finetuning_length)
     _load_weights(model, run)
     return model
 
@@ -129,7 +144,7 @@ def load_any(run: Run) -> Bert | Gpt | Finetuned:
         return load(run)
     check_keeps_weights(run)
     size = run.info["encoder"]
-    encoder = _untrained(run, size["vocabulary_size"], size["length"])
+    encoder = load_untrained(run, size["vocabulary_size"], size["length"])
     model = with_head(encoder, run.recipe, task_of(run), seed=0)
     _load_weights(model, run)
     return model
@@ -164,7 +179,7 @@ def check_reads_text(run: Run) -> None:
         raise BadInput(Problem(message, hint="actbench runs show gives its validation_accuracy"))
 
 
-def _untrained(run: Run, vocab_size: int, length: int) -> Bert | Gpt:
+def load_untrained(run: Run, vocab_size: int, length: int) -> Bert | Gpt:
     """Builds the run's model. Its activations start as they did in the run, so plots can show their initial shape."""
     model = skeleton(recipe_of(run).model, vocab_size, length)
     if any(SEEDED in code.split(TAG) for code in run.info.get("code", {}).values()):

@@ -26,7 +26,7 @@ from actbench.messages import log
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
 from actbench.store.run import PREDICTIONS
-from actbench.store.schema import Summary, data_record
+from actbench.store.schema import MANY_CUT, Summary, data_record
 
 TestName = Literal["snli", "nli", "squad", "triviaqa", "table"]
 
@@ -230,9 +230,14 @@ def _outputs(
     """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
     settings = settings_of(run)
     # If no training example was truncated, allow the model's full length, so that it sees whole examples here too.
-    if _was_tuned_on_table(run) and run.summary.get("truncated", {}).get("train") == 0:
+    needs_whole_rows = _was_tuned_on_table(run) and run.summary.get("truncated", {}).get("train") == 0
+    if needs_whole_rows:
         settings = settings.model_copy(update={"length": run.recipe.finetuning_length})
     encoded = encode_examples(run, settings, examples, cached=False)  # no other run would reuse the encoding
+    if needs_whole_rows and (cut := encoded.cut).share >= MANY_CUT:
+        message = f"{cut.examples:,} of {cut.of_examples:,} rows are longer than the {cut.length} tokens"
+        hint = "shorten the rows, or use a model with a longer context"
+        raise BadInput(Problem(f"{message} that {run.id} can read", name, hint=hint))
     warn_of_texts(name, run, examples, encoded)
     report_cuts(name, run, settings, {"test": encoded})
     outputs = predict(model, encoded)

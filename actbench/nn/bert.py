@@ -93,9 +93,9 @@ class Bert(nn.Module):
         mean = hidden.sum(1, keepdim=True) / attention_mask.sum(1).view(-1, 1, 1)
         return self.pooler(mean)
 
-    def logits(self, tokens: Tensor, segments: Tensor | None = None) -> Tensor:
-        """Token ids and segment ids (B, T) -> logits at every position (B, T, V)."""
-        return self.head.logits(self.encode(tokens, segments))
+    def logits(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
+        """Token ids, segment ids and the attention mask (see `encode`), each (B, T) -> logits (B, T, V)."""
+        return self.head.logits(self.encode(tokens, segments, attention))
 
     def forward(
         self,
@@ -103,18 +103,20 @@ class Bert(nn.Module):
         masked: Tensor | None = None,
         targets: Tensor | None = None,
         segments: Tensor | None = None,
+        attention: Tensor | None = None,
     ) -> Tensor:
         """Returns the mean negative log-likelihood of the masked tokens, in nats.
 
         `tokens` (B, T) are the ids after masking, `masked` (B, M) the masked positions, and `targets` (B, M) the
         original ids at those positions. Without `masked` and `targets`, returns the logits (B, T, V). `segments` (B, T)
-        is 1 in the second text of a pair; None means 0 everywhere.
+        is 1 in the second text of a pair; None means 0 everywhere. `attention` (B, T) is False at padding.
         """
         if masked is None and targets is None:
-            return self.logits(tokens, segments)
+            return self.logits(tokens, segments, attention)
         if masked is None or targets is None:
-            raise TypeError("give both `masked` and `targets`, or neither; this model takes no attention mask here")
-        return self.head(self.encode(tokens, segments, query_positions=masked).flatten(0, 1), targets.flatten())
+            raise TypeError("give both `masked` and `targets`, or neither; an attention mask goes into `attention`")
+        hidden = self.encode(tokens, segments, attention, query_positions=masked)
+        return self.head(hidden.flatten(0, 1), targets.flatten())
 
 
 class BertClassifier(nn.Module):

@@ -33,7 +33,7 @@ from actbench.store.writer import RECORDS, UNRECORDED, files_in
 SUMS = "SHA256SUMS"
 MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
 TAR_MAGIC = slice(257, 262)  # the bytes of a tar file that say "ustar"
-WEIGHTS = "model.safetensors"
+WEIGHTS, TOKENIZER = "model.safetensors", "tokenizer.json"
 STUDY_RECORD = "study.json"  # marks a study's folder, and lists its `runs`
 DECOMPRESSION_ERRORS = (gzip.BadGzipFile, zlib.error, lzma.LZMAError)
 NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
@@ -71,7 +71,8 @@ def export(
 ) -> Exported:
     """Writes finished runs to one archive atomically, after verifying every file against its manifest.
 
-    With `weights=False`, the archive omits the weights and records the omission; their hashes stay in the manifests.
+    With `weights=False`, the archive omits the weights, and any tokenizer that was trained on the user's corpus. It
+    records the omission, and the files' hashes stay in the manifests.
 
     Unless `keep_paths` is set, predicted answers are omitted and the user's folders are removed from all paths. Paths
     then become relative to `here`, which defaults to the working directory.
@@ -93,7 +94,8 @@ def export(
     left_out: list[str] = []
     unwanted = {name for name, is_wanted in ((WEIGHTS, weights), (PREDICTIONS, keep_paths)) if not is_wanted}
     for run in runs:
-        without = sorted({*run.left_out, *(unwanted & run.file_hashes.keys())})
+        private = {TOKENIZER} if not weights and _has_learned_users_words(run) else set()
+        without = sorted({*run.left_out, *((unwanted | private) & run.file_hashes.keys())})
         files |= _files(run, without, checkpoints)
         if not keep_paths:
             files |= {f"{run.id}/{name}": content for name, content in public_records(run, here or Path.cwd()).items()}
@@ -112,6 +114,13 @@ def export(
     orphans = [run.id for run in runs if run.parent_id not in (None, *ids)]
     size = output.stat().st_size
     return {"runs": ids, "files": len(files), "bytes": size, "left_out": left_out, "orphans": orphans}
+
+
+def _has_learned_users_words(run: Run) -> bool:
+    """Whether the run's tokenizer may have been trained on the user's data, whose words its vocabulary then has."""
+    recipe = run.recipe
+    is_inherited = recipe.start is not None  # the parent may have trained it on another corpus
+    return is_inherited or (recipe.tokenizer.file is None and recipe.corpus.source in ("files", "hub", "mixture"))
 
 
 def with_parents(runs: Iterable[Run]) -> list[Run]:

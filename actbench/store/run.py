@@ -230,6 +230,13 @@ class Run:
         return self.read("failure.json", schema.Failure)["reason"] if exists else ""
 
     @property
+    def speed_conditions(self) -> tuple[object, ...]:
+        """The hardware, and whether the model was compiled. Two runs' speeds are comparable only if these are equal."""
+        environment, hardware = self.info["environment"], self.info["hardware"]
+        devices = environment.get("processor"), environment.get("gpu"), hardware.get("threads"), hardware.get("devices")
+        return *devices, hardware.get("compiled")
+
+    @property
     def answers_constantly(self) -> bool:
         """Whether the finished run predicted the same answer for every example of an evaluation set."""
         return any(self.summary.get("constant_answer", {}).values())

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 import torch
 
+import actbench
 from actbench.analysis.comparisons import compare_runs
 from actbench.data.corpus.documents import files_source
 from actbench.data.corpus.split import split_hash
@@ -22,6 +23,13 @@ from support.faults import refusal
 from support.pretraining import train
 from support.studies import carry_out, experiment
 from support.tiny import prose
+
+
+def test_a_loaded_bert_ignores_padding(encoder):
+    model, tokenizer = actbench.load(encoder.folder)
+    alone = model(tokenizer("the river", return_tensors="pt")["input_ids"])
+    padded = model(tokenizer(["the river", "the " * 8], padding=True, return_tensors="pt")["input_ids"])
+    torch.testing.assert_close(padded[:1, : alone.shape[1]], alone, atol=1e-5, rtol=1e-4)
 
 
 def test_a_text_is_measured_once_wherever_it_is(decoder, corpus_file, tmp_path):
@@ -142,6 +150,9 @@ def test_a_file_that_was_trained_on_is_recognised_after_it_has_moved(tiny_recipe
     moved = (tmp_path / "a.txt").rename(tmp_path / "moved.txt")
     monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "empty"))
     assert Text(run, (str(moved),)).trained_share() == 1
+    moved.write_text(prose(0, 5000)[:-100])
+    output = command("eval", "perplexity", run.folder, "--corpus", moved, "--runs", tmp_path / "runs").stdout
+    assert "may be training data" in " ".join(output.split()), "the overlap of an edited copy is unknown"
 
 
 def test_a_run_that_validated_on_the_test_file_too_still_has_its_held_out_text(tiny_recipe, tmp_path, monkeypatch):

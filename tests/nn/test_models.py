@@ -58,7 +58,7 @@ def test_a_padded_batch_gives_the_outputs_of_its_single_texts(kind, name):
 
 
 def test_an_attention_mask_is_not_taken_for_the_masked_positions():
-    with pytest.raises(TypeError, match="no attention mask"):
+    with pytest.raises(TypeError, match="an attention mask goes into"):
         Bert(bert_section(), VOCABULARY, LENGTH)(ids(), torch.ones_like(ids()))
 
 

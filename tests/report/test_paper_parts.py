@@ -80,6 +80,12 @@ def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_sm
     assert [row["verdict"] for row in rows] == ["", "better", "", "worse"]
 
 
+def test_the_main_table_has_no_time_per_step_if_only_some_runs_were_compiled(tmp_path):
+    runs = fake_runs.pairs(tmp_path, **SMALL)
+    runs[-1].info["hardware"]["compiled"] = not runs[0].info["hardware"]["compiled"]
+    assert "ms/step" not in [column.title for column in main_table(compare_runs(runs, "gelu")).columns]
+
+
 @pytest.mark.parametrize(("noise", "loss"), [(0.1, "5.1235"), (1, "5.123"), (2, "5.12"), (20, "5.1")])
 def test_the_digits_follow_the_width_of_the_interval(tmp_path, noise, loss):
     """The interval is 0.022 times the `noise` wide."""

@@ -77,6 +77,14 @@ def test_files_that_were_left_out_are_not_called_damaged(run):
     assert (facts["damaged"], facts["left_out"]) == (["metrics.jsonl"], ["model.safetensors"])
 
 
+def test_a_tokenizer_that_was_trained_on_the_users_files_goes_with_the_weights(decoder):
+    left_out = export([decoder], TAR, weights=False)["left_out"]
+    assert left_out == [f"{decoder.id}/model.safetensors", f"{decoder.id}/tokenizer.json"]
+    command("runs", "import", TAR, "--runs", THERE)
+    assert "all files are intact" in command("runs", "show", THERE / decoder.id, "--verify").stderr
+    assert export([decoder], Path("whole.tar"))["left_out"] == []
+
+
 def test_runs_are_selected_by_name_by_expression_and_with_their_parents(run):
     child = finetune(RUNS, run)
     test = transfer(RUNS, child, 0.5)

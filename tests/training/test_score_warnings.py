@@ -111,6 +111,9 @@ def test_a_table_is_read_whole_if_the_model_can_and_is_cut_only_on_request(tmp_p
     (tmp_path / "long.csv").write_text(f"text,label\n{words(150)},yes\n")
     (test,) = evaluate([plan_transfer(tuned, "table", tmp_path / "long.csv", tmp_path)])
     assert test.summary["truncated"] == {"test": 0.0}
+    (tmp_path / "long.csv").write_text(f"text,label\n{words(170)},yes\n")
+    too_long = plan_transfer(tuned, "table", tmp_path / "long.csv", tmp_path)
+    assert "1 of 1 rows are longer than the 160 tokens" in refusal(lambda: list(evaluate([too_long])))
 
 
 @pytest.mark.parametrize(

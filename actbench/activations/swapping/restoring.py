@@ -62,8 +62,8 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
                 activations[slot] = rebuild(record, state, prefix)
                 if of_adapter and not PEFT_COPY.search(slot.name):
                     record_displaced(activations[slot], slot)
-        if is_folder and not isinstance(saved, Mapping):
-            check_code_hashes(activations.values(), user_path(saved))
+        if not isinstance(saved, Mapping):
+            check_code_hashes(activations.values(), user_path(saved) if is_folder else user_path(saved).parent)
         with undone_on_error(model, activations):
             for slot, activation in activations.items():
                 install(model, slot, activation)

@@ -21,7 +21,7 @@ NO_RESULT = "no result"
 NOTE = (
     "Values are means over seeds, and the best is bold. * marks a significant difference (paired t-test, Holm's "
     "correction within each model); the 95% confidence intervals agree with that test. Time per step is the median "
-    "during training."
+    "during training, and is shown only if all runs had the same hardware and compilation."
 )
 
 
@@ -121,8 +121,9 @@ def _columns(
     if any(comparison.finding for comparison in comparisons):
         yield "Δ (95% CI)", [_difference(comparison, digits) for comparison in comparisons]
     yield "tuned LR" if has_tuned_lr else "LR", [f"{record['lr']:.3g}" for record in records]
-    milliseconds = [1000 * record["seconds_per_step"] for record in records]
-    yield "ms/step", list(map(fixed(max(0, 2 - math.floor(math.log10(min(milliseconds))))), milliseconds))
+    if len({run.speed_conditions for each in comparisons for run in each.variant.runs.values()}) == 1:
+        milliseconds = [1000 * record["seconds_per_step"] for record in records]
+        yield "ms/step", list(map(fixed(max(0, 2 - math.floor(math.log10(min(milliseconds))))), milliseconds))
     for suite, by_label in on_tasks.items():
         scored = [by_label.get(record["activation"]) for record in records]
         show = fixed(_digits(list(by_label.values()), usual=1))

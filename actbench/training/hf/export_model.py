@@ -27,6 +27,7 @@ from actbench.evaluation.load import (
     check_pretrained,
     has_untrained_head,
     load_any,
+    load_untrained,
     recipe_of,
     settings_of,
     task_of,
@@ -34,7 +35,7 @@ from actbench.evaluation.load import (
 )
 from actbench.files import read_object
 from actbench.nn.bert import Bert, BertClassifier
-from actbench.nn.build import activation_slots, skeleton
+from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt, GptClassifier
 from actbench.nn.width import widths
 from actbench.store import Run
@@ -89,7 +90,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     section = recipe.model
     kind = model_type(section)
     # The untrained model is built before the trained model is loaded, so that the two are never in memory together.
-    untrained = _layer_activations(skeleton(section, vocab_size=1, length=1))
+    untrained = _layer_activations(load_untrained(run, vocab_size=1, length=1))
     whole = load_any(run).eval()
     model = whole if isinstance(whole, Bert | Gpt) else whole.encoder  # without a classifier's head
     tokenizer = tokenizer_of(run)

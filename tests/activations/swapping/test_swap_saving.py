@@ -199,6 +199,8 @@ def test_a_folder_names_no_home_folder_and_refuses_an_edited_function(tmp_path, 
 
     assert "names: ~/mine.py:Act" in refusal(restored)
     assert "has been edited" in refusal(restored, trust_code=True)
+    weights = folder / "model.safetensors"
+    assert "has been edited" in refusal(lambda: actbench.restore(build("gpt2")[0], weights, trust_code=True))
     file.write_text(f"# a comment changes nothing\n{MINE}")
     torch.testing.assert_close(logits(restored(trust_code=True), batch), logits(model, batch))
 
