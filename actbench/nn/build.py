@@ -48,7 +48,7 @@ def seed_activations(model: Bert | Gpt, seed: int) -> None:
     specs = placement(vars(model)["built_from"])
     for slot, (activation, width) in _slots(model).items():
         spec = specs[slot.partition(EXPERT)[0]]
-        if not is_built_in(spec.name):
+        if activation.state_dict() and not is_built_in(spec.name):
             drawn = create_with(spec.name, spec.options, width, keyed_seed(slot, seed))
             activation.load_state_dict(drawn.state_dict())
     vars(model)["activation_seed"] = seed
