@@ -35,6 +35,7 @@ LONG_TOKENS, LONG_STEPS = 15, 1900  # the minimum tokens per parameter and steps
 TUTORIALS_MODEL = "the tutorial's LLaMA"
 AT_GELUS_LR = " (gelu's rate)"
 STALLS = "a BERT without local-attention init may stall on a loss plateau"
+ONE_PAIR = "only one pair of runs"
 ONE_CHECKPOINT = "pairs of fine-tuning runs from one checkpoint"
 OTHER_PRECISION = "not properly paired: RAF ran in bf16, and GELU in fp32"
 # Each activation is compared with its study's baseline. These pairs are also compared wherever a model has both.
@@ -137,6 +138,8 @@ def _experiment(
 ) -> PairedExperiment:
     setup = source.setup(model)
     remark = source.remark or (STALLS if (setup.kind, setup.start) == (BERT, "plain") else "")
+    if difference.pairs < 2:
+        remark = ONE_PAIR
     runs = tuple(sorted(rows[rows["activation"].isin(pair)]["run"]))
     return PairedExperiment(
         *pair, measure, difference.estimate, difference.pairs, source.name, model, setup, source.text, runs, remark

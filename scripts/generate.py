@@ -15,6 +15,7 @@ import pooled
 import raft_tables
 import raft_task_tables
 import reference
+import sizes
 import steps_figure
 import study_tables
 
@@ -31,6 +32,7 @@ WITH_TABLES = (
     polycom_tables,
     raft_tables,
     raft_task_tables,
+    sizes,
     study_tables,
 )
 

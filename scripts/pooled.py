@@ -12,7 +12,7 @@ from functools import cached_property
 
 import numpy as np
 from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_SENSITIVE_TASKS, SHAPES, PairedExperiment, all_experiments
-from sources import BERT, GPT, INITIALISATIONS, MIXTURE, Setup
+from sources import BERT, GPT, INITIALISATIONS, MIXTURE, SIZE_STUDIES, Setup
 from statsmodels.stats.meta_analysis import combine_effects
 from study_tables import RESULTS, at_most, markdown, read_rows
 
@@ -63,6 +63,11 @@ class Claim:
     @property
     def pooled_experiments(self) -> list[PairedExperiment]:
         return [experiment for experiment in self.experiments if experiment.is_long]
+
+    @property
+    def size_series(self) -> list[PairedExperiment]:
+        """The experiments that differ only in model size, smallest first. The smallest model's is not long."""
+        return [experiment for experiment in self.experiments if experiment.source in SIZE_STUDIES]
 
     @cached_property
     def estimate(self) -> Estimate:
@@ -262,17 +267,21 @@ def evidence() -> list[ClaimEvidence]:
     """Returns the data of the README's figure, with which `make reproduce` also compares a user's runs."""
     panels = []
     for title, claim in IN_FIGURE.items():
-        models = []
-        for experiments in claim.by_model.values():
-            setup, estimate = _setup(experiments[0]), _merged(experiments)
-            interval = estimate.interval()
-            assert interval is not None
-            mean, low, high = (round(value, 5) for value in (estimate.mean, *interval))
-            shape = setup.layers, setup.width, setup.sequence_length
-            models.append(Model(shape, setup.optimizer.lower(), setup.parameters, mean, (low, high)))
+        others = [experiment for experiment in claim.pooled_experiments if experiment not in claim.size_series]
+        dots = [*grouped(others, _model).values(), *([experiment] for experiment in claim.size_series)]
+        models = sorted(map(_dot, dots), key=lambda model: model.parameters)
         family = "bert" if BERT in claim.kinds else "gpt"
         panels.append(ClaimEvidence(title, claim.activation, claim.against, family, models, _published(claim)))
     return panels
+
+
+def _dot(experiments: Sequence[PairedExperiment]) -> Model:
+    setup, estimate = _setup(experiments[0]), _merged(experiments)
+    interval = estimate.interval()
+    assert interval is not None
+    mean, low, high = (round(value, 5) for value in (estimate.mean, *interval))
+    shape, in_size_series = (setup.layers, setup.width, setup.sequence_length), experiments[0].source in SIZE_STUDIES
+    return Model(shape, setup.optimizer.lower(), setup.parameters, mean, (low, high), in_size_series)
 
 
 def _published(claim: Claim) -> Published | None:

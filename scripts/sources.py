@@ -1,6 +1,5 @@
 """Maps each CSV file in docs/results/record/ to its study, and reads a model's set-up from its recipe."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import product
@@ -15,11 +14,13 @@ from actbench.config import load_recipe
 from actbench.config.shipped import find_file
 from actbench.nn.size import size
 from actbench.report.numbers import millions
+from actbench.study.schema import keys_of
 
 BERT, GPT, MIXTURE = "BERT", "decoder", "mixture of experts"  # the values of `kind` in tests.csv
 # The manual's term for each value of `start` in tests.csv.
 INITIALISATIONS = {"plain": "default init", "quiet": "zero-init", "local": "local-attention init"}
-BOOKS, MIXED_TEXT = "twenty books", "books and Wikipedia"
+BOOKS, LIBRARY, MIXED_TEXT = "twenty books", "387 books", "books and Wikipedia"
+SIZE_STUDIES = ("polycom-sizes",)  # their models differ only in size
 
 
 class Setup(NamedTuple):
@@ -93,7 +94,8 @@ SOURCES = [
     Source("polycom-claims", BOOKS),
     Source("polycom-claims-long", BOOKS),
     Source("polycom-claims-moe", BOOKS),
-    Source("polynorm-tuned", "387 books"),
+    Source("polynorm-tuned", LIBRARY),
+    Source("polycom-sizes", LIBRARY),
     # Comparisons of many activations
     Source("gates", studies=("gates", "controls-quiet")),
     Source("league-long", BOOKS, studies=("league-long", "league-long-checks")),
@@ -153,6 +155,9 @@ def _setups(study: str) -> dict[str, Setup]:
         file = find_file(experiment["recipe"], find_file(study).parent)
         axes = {key: values for key, values in experiment["axes"].items() if key != "seed" and "activation" not in key}
         for values in product(*axes.values()):
-            changes: Sequence[str] = [f"{key}={dumps(value)}" for key, value in zip(axes, values, strict=True)]
+            changes: list[str] = []
+            for keys, value in zip(map(keys_of, axes), values, strict=True):
+                of_keys = value if len(keys) > 1 else [value]
+                changes += [f"{key}={dumps(each)}" for key, each in zip(keys, of_keys, strict=True)]
             setups.setdefault(load_recipe(file, changes).name, setup_of(file, *changes))
     return setups

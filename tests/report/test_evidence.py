@@ -55,17 +55,19 @@ def test_every_file_of_paired_runs_is_in_the_table():
     same_runs = {"findings-epyc"}  # on another processor
     # The first two compare token budgets and kinds of attention. The last two are read under other names.
     others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
-    unfinished = {"polycom-sizes"}
-    assert files - in_table == one_activation | settings | same_runs | others | unfinished
+    assert files - in_table == one_activation | settings | same_runs | others
 
 
 @pytest.mark.slow
 def test_the_readmes_findings_are_the_pooled_ones():
     findings = re.findall(r"^- \*\*\[(?:RAF|Poly\w+)\].*", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE)
-    for sentence, claim in zip(findings, pooled.IN_FIGURE.values(), strict=True):
-        number = max(map(abs, claim.estimate.interval())) if "no gain" in sentence else abs(claim.estimate.mean)
-        depends = claim.verdict == "depends on the set-up"
-        numbers = re.findall(r"\d\.\d+", claim.summary) if depends else [f"{number:.3f}"]
-        assert re.findall(r"\d\.\d+", sentence) == numbers
+    for sentence, claim, panel in zip(findings, pooled.IN_FIGURE.values(), pooled.evidence(), strict=True):
+        in_figure = [f"{abs(model.mean):.3f}" for model in panel.models]
+        means = [model.mean for model in panel.models]
+        numbers = re.findall(r"\d\.\d{3}", sentence)
+        if claim.verdict == "supported":
+            assert numbers == [f"{abs(claim.estimate.mean):.3f}", in_figure[-1]]  # the mean, and the largest model
+        else:
+            assert numbers == [f"{-min(means):.3f}", f"{max(means):.3f}"]
         assert ("no gain" in sentence) == (claim.verdict == "inconclusive")
-        assert ("in every" in sentence) == (claim.n_in_favour == len(claim.pooled_experiments))
+        assert ("in every" in sentence) == (max(means) < 0)

@@ -13,9 +13,9 @@ from actbench.report.figures.drawing import PAGE, save, style
 from actbench.report.numbers import count
 
 # The figure has no background, so these colours must be visible on both white and black.
-INK, OURS, YOURS = "#808080", "#3b82f6", "#e8590c"
+INK, OURS, OTHERS, YOURS = "#808080", "#3b82f6", "#9aa7b8", "#e8590c"
 SIZE = 11  # font size, large enough to read on a phone
-FILLS = {"adamw": OURS, "muon": "none"}  # the fill colour of a dot, by optimiser
+FILLS = {"adamw": OTHERS, "muon": "none"}  # the fill colour of a dot, by optimiser
 BREAK, PAPER_AT = 3e6, 7e6  # the papers' models are a thousand times as large as ours, so the axis is broken
 NUDGE = 1.12  # dots of equal model size are shifted by this factor, so that their error bars do not overlap
 
@@ -23,7 +23,7 @@ NUDGE = 1.12  # dots of equal model size are shifted by this factor, so that the
 @style()
 def plot_evidence(claims: Sequence[ClaimEvidence], comparisons: Sequence[Comparison], path: Path) -> None:
     """Draws a panel for each claim. The `comparisons` that test a claim are added to its panel as stars."""
-    figure = Figure(figsize=(PAGE, 3.3), facecolor="none", layout="constrained")
+    figure = Figure(figsize=(PAGE, 3.6), facecolor="none", layout="constrained")
     panels = figure.subplots(1, len(claims), sharey=True)
     for axes, claim in zip(panels, claims, strict=True):
         _draw_ours(axes, claim)
@@ -31,10 +31,13 @@ def plot_evidence(claims: Sequence[ClaimEvidence], comparisons: Sequence[Compari
             _draw_yours(axes, comparison)
     panels[0].set_ylabel("Δ loss in nats\n(below 0 is a gain)", color=INK, size=SIZE)
     panels[1].set_xlabel("parameters", color=INK, size=SIZE)
-    keys = [_key("AdamW", "o", OURS, OURS), _key("Muon", "o", OURS, "none"), _key("the paper", "D", INK, INK)]
+    keys = [_key("only the size changes", "s", OURS, OURS), _key("the paper", "D", INK, INK)]
+    keys += [_key("other models, AdamW", "o", OTHERS, OTHERS), _key("other models, Muon", "o", OTHERS, "none")]
     if comparisons:
         keys.append(_key("your runs", "*", YOURS, YOURS, size=12))
-    figure.legend(handles=keys, loc="outside lower center", ncols=len(keys), fontsize=SIZE, labelcolor=INK)
+    figure.legend(
+        handles=keys, loc="outside lower center", ncols=3 if comparisons else 2, fontsize=SIZE, labelcolor=INK
+    )
     save(figure, path)
 
 
@@ -45,10 +48,16 @@ def _key(label: str, marker: str, colour: str, fill: str, size: int = 6) -> Line
 def _draw_ours(axes: Axes, claim: ClaimEvidence) -> None:
     axes.axhline(0, color=INK, linewidth=1.2)
     x = 0.0
+    series = [model for model in claim.models if model.in_size_series]
     for model in claim.models:
-        x = max(model.parameters, NUDGE * x)
-        axes.vlines(x, *model.interval, color=OURS, linewidth=1)
-        axes.plot(x, model.mean, "o", color=OURS, markerfacecolor=FILLS[model.optimizer], markersize=5)
+        if model in series:
+            axes.vlines(model.parameters, *model.interval, color=OURS, linewidth=1.6, zorder=3)
+        else:
+            x = max(model.parameters, NUDGE * x)
+            axes.vlines(x, *model.interval, color=OTHERS, linewidth=0.8)
+            axes.plot(x, model.mean, "o", color=OTHERS, markerfacecolor=FILLS[model.optimizer], markersize=4)
+    sizes, means = [model.parameters for model in series], [model.mean for model in series]
+    axes.plot(sizes, means, "s-", color=OURS, markersize=5, linewidth=1.4, zorder=3)
     ticks = {1e5: "0.1 M", 1e6: "1 M"}
     if claim.paper is not None:
         axes.axvline(BREAK, color=INK, linestyle=":", linewidth=1)
@@ -68,4 +77,4 @@ def _draw_yours(axes: Axes, comparison: Comparison) -> None:
     assert difference is not None and difference.mean is not None
     if difference.interval:
         axes.vlines(x, *difference.interval, color=YOURS, linewidth=1.4)
-    axes.plot(x, difference.mean, "*", color=YOURS, markersize=12)
+    axes.plot(x, difference.mean, "*", color=YOURS, markersize=12, zorder=4)

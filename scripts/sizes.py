@@ -1,0 +1,51 @@
+"""The tables of polycom-sizes, a study that changes only the model's size."""
+
+from evidence import PairedExperiment
+from pooled import POLY_NORM, POLY_RELU, Claim
+from study_tables import markdown, read_rows
+
+from actbench.analysis.grids import GRID_SEED
+from actbench.analysis.scaling import slope_over_sizes
+from actbench.report.numbers import millions, with_interval
+from actbench.report.spelling import spelled
+
+
+def tables() -> dict[str, str]:
+    """Returns the Markdown of each table after its first header cell, keyed by that cell."""
+    return {
+        "GPT parameters": _differences([POLY_NORM, POLY_RELU]),
+        "GPT of the study": _learning_rates("polycom-sizes"),
+    }
+
+
+def _differences(claims: list[Claim]) -> str:
+    """Returns a row for each model size, and a row for the slope over the sizes."""
+    sizes = sorted({size for claim in claims for size in _by_size(claim)})
+    columns = [[*map(millions, sizes), "slope per doubling"], *(_cells(claim, sizes) for claim in claims)]
+    headings = [f"{spelled(claim.activation)} minus {spelled(claim.against)}, nats (95% CI)" for claim in claims]
+    return markdown(headings, [list(line) for line in zip(*columns, strict=True)])
+
+
+def _by_size(claim: Claim) -> dict[int, PairedExperiment]:
+    return {experiment.setup.parameters: experiment for experiment in claim.size_series if experiment.setup}
+
+
+def _cells(claim: Claim, sizes: list[int]) -> list[str]:
+    by_size = _by_size(claim)
+    slope = slope_over_sizes({size: experiment.by_seed for size, experiment in by_size.items()})
+    assert slope is not None
+    differences = [claim.cell(by_size[size].estimate) if size in by_size else "–" for size in sizes]
+    return [*differences, with_interval(slope.estimate.mean, slope.estimate.interval(), 4, "+")]
+
+
+def _learning_rates(study: str) -> str:
+    """Returns each model's steps, and each activation's learning rate and mean loss."""
+    runs = read_rows(f"{study}-runs")
+    runs = runs[runs["seed"] != GRID_SEED].sort_values("steps")
+    names = sorted(set(runs["activation"]), key=lambda name: (name not in ("gelu", "swiglu"), name))
+    lines = []
+    for (steps, model), rows in runs.groupby(["steps", "model"]):
+        by_name = [rows[rows["activation"] == name] for name in names]
+        cells = [f"{each['lr'].iloc[0]:g}, {each['validation_loss'].mean():.3f}" for each in by_name]
+        lines.append([f"`{model}`", f"{steps:,}", *cells])
+    return markdown(["steps", *(f"{spelled(name)}: learning rate, loss" for name in names)], lines)
