@@ -101,14 +101,15 @@ def load(run: str | Path | Run, folder: Folder = None) -> tuple[Bert | Gpt | Fin
     """Returns a run's model and tokenizer. The model is on the CPU and in evaluation mode.
 
     `model(ids)` maps token ids of shape (B, T) to logits. The logits have shape (B, T, V) for a pre-trained model. A
-    fine-tuned model returns the logits of its task. Padding must be on the right. A BERT masks [PAD] by itself. A
-    fine-tuned GPT needs the tokenizer's mask for a padded batch, as in `model(ids, attention=mask)`.
+    fine-tuned model returns the logits of its task. Padding must be on the right, and does not change the logits of
+    the other tokens.
     """
     from actbench.evaluation import load as loading
 
     stored = (run if isinstance(run, Run) else Run(run, folder)).stored
     model, tokenizer = loading.load_any(stored).eval(), loading.tokenizer_of(stored)
-    if stored.recipe.model.family == "bert":
+    is_causal_lm = stored.recipe.model.family == "gpt" and stored.kind != "finetune"  # it never sees later tokens
+    if not is_causal_lm and tokenizer.pad_token_id is not None:
         loading.mask_padding(model, tokenizer.pad_token_id)
     return model, tokenizer
 

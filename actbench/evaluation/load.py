@@ -44,14 +44,19 @@ def recipe_of(run: Run) -> Recipe:
     return recipe.model_copy(update={"model": as_trained(recipe.model, run.info.get("code", {}))})
 
 
-def mask_padding(bert: nn.Module, pad_id: int) -> None:
-    """Makes a BERT ignore padding tokens whenever it is called without an attention mask."""
-    bert.register_forward_pre_hook(partial(_with_attention_mask, pad_id), with_kwargs=True)
+def mask_padding(model: nn.Module, pad_id: int) -> None:
+    """Makes the model ignore padding at the end of each row, whenever it is called without an attention mask.
+
+    Only the end counts as padding, because a GPT pads with the same token that separates the two texts of a pair.
+    """
+    model.register_forward_pre_hook(partial(_with_attention_mask, pad_id), with_kwargs=True)
 
 
-def _with_attention_mask(pad_id: int, bert: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-    given = inspect.signature(bert.forward).bind(*args, **kwargs).arguments
-    is_token = given["tokens"] != pad_id
+def _with_attention_mask(pad_id: int, model: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    given = inspect.signature(model.forward).bind(*args, **kwargs).arguments
+    n_tokens_to_come = (given["tokens"] != pad_id).flip(-1).cumsum(-1).flip(-1)
+    is_token = n_tokens_to_come > 0
+    is_token[..., 0] = True  # a GPT's empty text is a single end-of-text token
     if given.get("attention") is None and not is_token.all():
         given["attention"] = is_token
     return (), given

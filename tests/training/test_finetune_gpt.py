@@ -9,6 +9,7 @@ import torch
 import transformers
 import yaml
 
+import actbench
 from actbench.config import FinetuneSettings
 from actbench.config.schema import GptSection
 from actbench.data.tasks.base import Example
@@ -120,6 +121,9 @@ def test_an_exported_classifier_gives_the_same_logits_for_texts_and_pairs(tmp_pa
         ours = predict(load_any(run), encode_examples(run, settings_of(run), examples))
         theirs = classify.model(**classify.tokenizer(firsts, seconds, padding=True, return_tensors="pt")).logits
         np.testing.assert_allclose(np.stack(ours), theirs.detach(), rtol=1e-4, atol=1e-5)
+        model, tokenizer = actbench.load(run.folder)
+        without_mask = model(tokenizer(firsts, seconds, padding=True, return_tensors="pt")["input_ids"])
+        np.testing.assert_allclose(np.stack(ours), without_mask.detach(), rtol=1e-4, atol=1e-5)
 
 
 def test_the_default_learning_rate_falls_with_the_width_and_is_low_for_a_published_gpt(decoder, tmp_path, corpus_file):

@@ -11,7 +11,8 @@ from pathlib import Path
 
 from torch import nn
 
-from actbench.activations.custom.source_hash import definition_hash
+from actbench.activations.custom.loading import loaded
+from actbench.activations.custom.source_hash import definition_hash, file_hash
 from actbench.activations.registry import source_file
 from actbench.errors import BadInput, Problem
 
@@ -20,10 +21,14 @@ ATTRIBUTE = "swap_code_hashes"
 
 
 def remember_code(activation: nn.Module, name: str) -> None:
-    """Hashes the definition of an activation from a user's file now, because the file may be edited during training."""
+    """Hashes a user's activation and its helper modules now, because the files may be edited during training."""
     if file := source_file(name):
         defined_as = name.rpartition(":")[2]
-        vars(activation)[ATTRIBUTE] = {f"{file.name}:{defined_as}": definition_hash(file.read_bytes(), defined_as)}
+        hashes = {f"{file.name}:{defined_as}": definition_hash(file.read_bytes(), defined_as)}
+        execution = loaded(file)
+        for module in sorted(execution.module_files() - {execution.path}):
+            hashes[module.name] = file_hash(module.read_bytes())
+        vars(activation)[ATTRIBUTE] = hashes
 
 
 def save_code_hashes(model: nn.Module, folder: Path) -> None:

@@ -51,6 +51,7 @@ from actbench.activations.swapping.slots import (
 )
 from actbench.activations.swapping.start import STARTS, fit_coefficients, initialised_by_options, rational_like
 from actbench.activations.swapping.state import prepare
+from actbench.activations.swapping.untrained import check_is_trained, stop_watching, watch_if_untrained
 from actbench.activations.swapping.value import GateAndValue, of_gate
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem, first_line
@@ -193,6 +194,10 @@ def swap(
     if adapter:
         move_into_adapter(model, adapter)
     watch_optimizers(model, old_parameters)
+    if is_trainable and start.fit and sample is None:  # nothing in the call says that the model is trained
+        watch_if_untrained(model)
+    elif where is None:
+        stop_watching(model)
 
     kept = [slot.name for slot in slots if slot not in chosen and not (slot.is_inside(slots) or slot.is_set_aside)]
     for_trained_model = is_trainable and not from_scratch
@@ -285,6 +290,7 @@ def parameter_groups(
 ) -> list[dict[str, Any]]:
     """See `actbench.parameter_groups`."""
     _check_frozen(model)
+    check_is_trained(model)
     if activation_lr is None and lr > WHITENED_LR and any(map(_is_whitened, model.modules())):
         message = f"lr={lr:g} suits a new model, but the activations were set up for a trained model"
         hint = f"swap with from_scratch=True; or, for a trained model, give activation_lr, usually {WHITENED_LR:g}"

@@ -339,8 +339,8 @@ def test_a_step_of_an_unmodified_optimiser_is_whitened():
 
 
 def test_groups_hold_each_parameter_that_learns_once():
-    model, _ = build("gpt2")
-    actbench.swap(model, "poly_norm")
+    model, batch = build("gpt2")
+    actbench.swap(model, "poly_norm", sample=batch)
     model.transformer.wpe.requires_grad_(False)
     groups = torch.optim.AdamW(actbench.parameter_groups(model, lr=5e-5), weight_decay=0.1).param_groups
     settings = [(group["name"], group["lr"], group["weight_decay"]) for group in groups]

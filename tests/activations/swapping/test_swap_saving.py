@@ -205,6 +205,17 @@ def test_a_folder_names_no_home_folder_and_refuses_an_edited_function(tmp_path, 
     torch.testing.assert_close(logits(restored(trust_code=True), batch), logits(model, batch))
 
 
+def test_a_folder_refuses_a_function_whose_helper_module_was_edited(tmp_path):
+    (helper := tmp_path / "shapes.py").write_text("def shape(x):\n    return x * x.sigmoid()\n")
+    (file := tmp_path / "mine.py").write_text("import shapes\n\ndef act(x):\n    return shapes.shape(x)\n")
+    model, _ = build("gpt2")
+    actbench.swap(model, f"{file}:act", from_scratch=True)
+    model.save_pretrained(folder := tmp_path / "saved")
+    actbench.restore(build("gpt2")[0], folder, trust_code=True)
+    helper.write_text("def shape(x):\n    return x.relu()\n")
+    assert "shapes.py has been edited" in refusal(actbench.restore, build("gpt2")[0], folder, trust_code=True)
+
+
 @pytest.mark.slow
 def test_saved_coefficients_are_the_formulas_own_and_decide():
     model, _ = trained("by_hand")

@@ -131,6 +131,16 @@ def test_a_swap_for_a_trained_model_names_the_other_way():
         actbench.parameter_groups(model, lr=0.01)
 
 
+def test_a_new_model_is_not_trained_with_the_set_up_for_a_trained_one():
+    model, other = build("gpt2")[0], Gpt()
+    actbench.swap(model, "poly_norm")
+    assert "is untrained" in refusal(actbench.parameter_groups, model, lr=6e-4)
+    assert "from_scratch=True" in refusal(torch.optim.AdamW(model.parameters()).step)
+    torch.optim.AdamW(other.parameters()).step()
+    torch.nn.init.normal_(next(each for each in model.modules() if isinstance(each, torch.nn.LayerNorm)).weight)
+    assert actbench.parameter_groups(model, lr=6e-4), "trained weights were loaded after the swap"
+
+
 def test_a_trained_model_passes_each_layer_its_index_too():
     model = Gpt()
     actbench.swap(model, "mine.py:Deep", fit=False)
