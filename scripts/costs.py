@@ -31,7 +31,7 @@ def tables() -> dict[str, str]:
 def _ladder() -> str:
     """The model sizes of `try --ladder`, and the cost of comparing one activation with GELU on a modest GPU."""
     text = "| recipe | parameters | tokens | GPU memory | GPU hours | disk | download |\n|---|---|" + "---:|" * 6 + "\n"
-    for rung, file in enumerate((settings.LONG_DECODERS["muon"], *settings.HIGHER_RUNGS), start=1):
+    for rung, file in enumerate((settings.LONG_RECIPES["muon"], *settings.HIGHER_RUNGS), start=1):
         recipe, counts = load_recipe(file), counts_of(str(file))
         fetched = getattr(recipe.corpus, "max_tokens", None) or 0
         disk = RUNS_PER_SIZE * footprint.STORED_BYTES * counts["parameters"] + ladder.packing_bytes(recipe, fetched)

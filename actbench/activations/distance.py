@@ -10,5 +10,6 @@ def relative_error(values: Tensor, target: Tensor) -> float:
     finite = target.isfinite()  # a model may mask its logits with minus infinity
     values, target = values[finite].float(), target[finite].float()
     difference = (values - target).square().mean().sqrt()
-    spread = target.std(correction=0) or target.abs().mean() or 1.0  # a constant target has no spread: use its size
+    # If the target is constant, divide by its magnitude; if it is all zero, by 1.
+    spread = target.std(correction=0) or target.abs().mean() or 1.0
     return float(difference / spread)

@@ -46,7 +46,7 @@ def trained_kinds(mode: str) -> frozenset[str]:
     return TRAINED[mode] if mode in TRAINED else frozenset({"bias"})
 
 
-def random_biases(mode: str) -> int | None:
+def random_bias_count(mode: str) -> int | None:
     """The number of bias elements that a random-bias mode samples; None for other modes."""
     match = RANDOM_BIAS.fullmatch(mode)
     return None if match is None else int(match[1])

@@ -9,7 +9,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import NOTICE, log
 from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK
 from actbench.trial.request import Trial
-from actbench.trial.settings import DECODERS, PLAIN_DECODER, optimizer_of, shipped_name
+from actbench.trial.settings import PLAIN_RECIPE, SHORT_RECIPES, optimizer_of, shipped_name
 
 DEFAULT_OPTIMIZER = "muon"
 
@@ -22,7 +22,7 @@ def resolved(
         hint = f"with --recipe, give --set optimizer.kind={optimizer} and a suitable learning rate"
         raise BadInput(Problem("applies only to try's default GPT", "--optimizer", hint=hint))
     trial = replace(requested, recipe=shipped_name(recipe)) if recipe else _with_default_recipe(requested, optimizer)
-    if trial.mode is LADDER and trial.recipe in DECODERS.values():
+    if trial.mode is LADDER and trial.recipe in SHORT_RECIPES.values():
         raise BadInput(Problem("starts from the recipe of the long runs", "--ladder", hint="leave out --recipe"))
     if requested.quick and trial.mode is not QUICK:
         hint = "leave out --recipe, --steps, --minutes, --set budget, --sizes, --thorough and --ladder"
@@ -39,19 +39,21 @@ def _with_default_recipe(requested: Trial, optimizer: str | None) -> Trial:
         return trial
     if trial.mode is ONE_LENGTH and trial.sizes == 1:
         return replace(trial, has_first_look=True)
-    return replace(trial, recipe=trial.mode.decoders[kind])
+    return replace(trial, recipe=trial.mode.default_recipes[kind])
 
 
 def _with_short_decoder(trial: Trial, optimizer: str | None) -> Trial:
-    """Returns the trial with the optimiser's recipe for short runs, or PLAIN_DECODER if --set conflicts with it."""
+    """Returns the trial with the optimiser's recipe for short runs, or PLAIN_RECIPE if --set conflicts with it."""
     if optimizer is not None:
-        if optimizer.lower() not in DECODERS:
-            raise BadInput(Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=nearest(optimizer, DECODERS)))
-        return replace(trial, recipe=DECODERS[optimizer.lower()])
-    default = replace(trial, recipe=DECODERS[DEFAULT_OPTIMIZER])
+        if optimizer.lower() not in SHORT_RECIPES:
+            raise BadInput(
+                Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=nearest(optimizer, SHORT_RECIPES))
+            )
+        return replace(trial, recipe=SHORT_RECIPES[optimizer.lower()])
+    default = replace(trial, recipe=SHORT_RECIPES[DEFAULT_OPTIMIZER])
     if _is_valid(default):  # --set may name the other optimiser, which has another learning rate
-        return replace(trial, recipe=DECODERS[load_recipe(default.recipe, trial.changes).optimizer.kind])
-    plain = replace(trial, recipe=PLAIN_DECODER)
+        return replace(trial, recipe=SHORT_RECIPES[load_recipe(default.recipe, trial.changes).optimizer.kind])
+    plain = replace(trial, recipe=PLAIN_RECIPE)
     if trial.mode is LADDER or trial.quick or not _is_valid(plain):
         return default  # its error is reported later
     log.log(NOTICE, f"training {plain.recipe}, because {default.recipe} is incompatible with your --set options")

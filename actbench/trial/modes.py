@@ -10,14 +10,14 @@ from actbench.trial.results import conclusions, table
 from actbench.trial.results.advice import Conclusion
 from actbench.trial.results.conclusions import ActivationResults
 from actbench.trial.results.result import Result
-from actbench.trial.settings import DECODERS, LONG_DECODERS, Setting
+from actbench.trial.settings import LONG_RECIPES, SHORT_RECIPES, Setting
 
 
 class Mode(NamedTuple):
     """What a trial trains, and how it reports the results."""
 
     option: str  # the flag that selects this mode; empty if there is none
-    decoders: Mapping[str, Path]  # the default recipe per optimiser, if neither a recipe nor a length is given
+    default_recipes: Mapping[str, Path]  # the default recipe per optimiser, if neither a recipe nor a length is given
     settings: Callable[[Setting, int], list[Setting]]  # takes the first setting and the number of model sizes
     tables: Callable[[Sequence[Result], str, float, Sequence[str]], list[Table]]
     conclusion: Callable[[ActivationResults], Conclusion]
@@ -30,7 +30,7 @@ class Mode(NamedTuple):
 
 USUAL = Mode(
     option="",
-    decoders=DECODERS,
+    default_recipes=SHORT_RECIPES,
     settings=lambda first, _: settings.two_lengths(first),
     tables=table.lengths_tables,
     conclusion=conclusions.of_both_lengths,
@@ -40,7 +40,7 @@ USUAL = Mode(
 QUICK = USUAL._replace(option="--quick", settings=lambda first, _: settings.two_lengths(first)[:1])
 ONE_LENGTH = Mode(  # with --recipe, --sizes or a length
     option="",
-    decoders=DECODERS,
+    default_recipes=SHORT_RECIPES,
     settings=settings.doubling_widths,
     tables=table.tables,
     conclusion=conclusions.of_widest_model,
@@ -49,8 +49,8 @@ ONE_LENGTH = Mode(  # with --recipe, --sizes or a length
 )
 THOROUGH = Mode(
     option="--thorough",
-    decoders=LONG_DECODERS,
-    settings=lambda first, _: settings.with_controls(first),
+    default_recipes=LONG_RECIPES,
+    settings=lambda first, _: settings.with_robustness_checks(first),
     tables=table.thorough_tables,
     conclusion=conclusions.of_controls,
     figure="thorough.svg",
@@ -59,7 +59,7 @@ THOROUGH = Mode(
 )
 LADDER = Mode(
     option="--ladder",
-    decoders=LONG_DECODERS,
+    default_recipes=LONG_RECIPES,
     settings=settings.ladder_from,
     tables=table.tables,
     conclusion=conclusions.of_ladder,

@@ -1,6 +1,6 @@
-"""The settings (model and training recipe) in which a trial compares its activations, for each mode.
+"""The settings (model and training recipe) in which `actbench try` compares its activations.
 
-A *decoder* is one of the default GPT recipes of `actbench try`, and a *rung* is one model size of `--ladder`.
+A *trial* is one invocation of `actbench try`, and a *rung* is one model size of `--ladder`.
 """
 
 from dataclasses import dataclass, replace
@@ -13,10 +13,10 @@ from actbench.errors import BadInput, Problem
 from actbench.report.numbers import count
 from actbench.training.runtime.footprint import parameters
 
-DECODERS = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # short runs, by optimiser
-LONG_DECODERS = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # long runs
-HIGHER_RUNGS = tuple(Path("ladder", name) for name in ("430k", "13m", "35m", "110m"))  # rung 1 is in LONG_DECODERS
-PLAIN_DECODER = Path("femto/gpt")  # the fallback for overrides that are incompatible with DECODERS
+SHORT_RECIPES = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # short runs, by optimiser
+LONG_RECIPES = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # long runs
+HIGHER_RUNGS = tuple(Path("ladder", name) for name in ("430k", "13m", "35m", "110m"))  # rung 1 is in LONG_RECIPES
+PLAIN_RECIPE = Path("femto/gpt")  # the fallback for overrides that are incompatible with SHORT_RECIPES
 LONGER = 4  # --thorough has a setting with this many times the training tokens
 
 
@@ -39,27 +39,27 @@ class Setting:
 
 
 def budget_of(steps: int) -> list[str]:
-    """Returns the overrides that replace any budget with this number of steps."""
+    """Returns the overrides that replace any budget with this number of steps. An empty value unsets its key."""
     return ["budget.tokens=", "budget.minutes=", f"budget.steps={steps}"]
 
 
-def optimizer_of(decoder: Path) -> str | None:
+def optimizer_of(file: Path) -> str | None:
     """Returns the value of --optimizer that selects this file, or None if it is not a default recipe of `try`."""
-    return next((kind for kind in DECODERS if decoder in (DECODERS[kind], LONG_DECODERS[kind])), None)
+    return next((kind for kind in SHORT_RECIPES if file in (SHORT_RECIPES[kind], LONG_RECIPES[kind])), None)
 
 
 def shipped_name(file: Path) -> Path:
     """Returns the name of the default recipe that the file is a copy of, or else the file itself."""
     try:
         recipe = load_recipe(file)
-    except BadInput:  # it may be complete only with --set
+    except BadInput:  # the recipe may lack required keys that --set supplies
         return file
-    return next((own for own in (*DECODERS.values(), *LONG_DECODERS.values()) if load_recipe(own) == recipe), file)
+    return next((own for own in (*SHORT_RECIPES.values(), *LONG_RECIPES.values()) if load_recipe(own) == recipe), file)
 
 
 def two_lengths(first: Setting) -> list[Setting]:
-    """The default trial: short runs of one of the DECODERS, and long runs of the same model."""
-    long = Setting(LONG_DECODERS[str(optimizer_of(first.file))], first.changes, "in the long runs")
+    """The default trial: short runs of one of the SHORT_RECIPES, and long runs of the same model."""
+    long = Setting(LONG_RECIPES[str(optimizer_of(first.file))], first.changes, "in the long runs")
     if long.recipe.name == first.recipe.name:  # --set gave both the same name, but runs are looked up by name
         long = long.changed(long.title, f"name={first.recipe.name}-long")
     return [first.changed("in the short runs"), long]
@@ -78,7 +78,7 @@ def doubling_widths(first: Setting, sizes: int) -> list[Setting]:
     return settings
 
 
-def with_controls(first: Setting) -> list[Setting]:
+def with_robustness_checks(first: Setting) -> list[Setting]:
     """`--thorough`: the base setting, and the same with longer training, twice the width, or the other optimiser."""
     recipe = first.recipe
     if recipe.total_steps is None:
@@ -95,21 +95,21 @@ def with_controls(first: Setting) -> list[Setting]:
 
 
 def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
-    """`--ladder`: one of the LONG_DECODERS, and then the larger models with the same overrides.
+    """`--ladder`: one of the LONG_RECIPES, and then the larger models with the same overrides.
 
     Rungs whose recipe uses Muon take the first rung's optimiser. Rungs with AdamW follow a published recipe, and keep
     AdamW.
     """
     optimizer = first.recipe.optimizer
-    suffix = first.recipe.name.removeprefix(load_recipe(LONG_DECODERS["muon"]).name)
+    suffix = first.recipe.name.removeprefix(load_recipe(LONG_RECIPES["muon"]).name)
     rungs = [first]
     for file in HIGHER_RUNGS[: n_rungs - 1]:
         shipped = load_recipe(file)
         follows_first = shipped.optimizer.kind == "muon"
         kind = optimizer.kind if follows_first else shipped.optimizer.kind
-        # The first rung's learning rate is too high for larger models. So each rung uses its own default, multiplied by
-        # the ratio of the first rung's learning rate to `default_lr`.
-        default_lr = load_recipe(LONG_DECODERS["muon"] if follows_first else first.file).optimizer.lr
+        # The first rung's learning rate is too high for larger models. So each rung uses its own. If the user changed
+        # the first rung's learning rate, each rung's changes by the same factor.
+        default_lr = load_recipe(LONG_RECIPES["muon"] if follows_first else first.file).optimizer.lr
         lr = optimizer.lr / default_lr * shipped.optimizer.lr
         # AdamW rungs get no suffix, so that ladders that start with either optimiser share their runs.
         name = shipped.name + (suffix if follows_first else "")
@@ -121,12 +121,13 @@ def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
 
 def _accumulating(rung: Setting, at_least: int) -> Setting:
     """Returns the rung with `at_least` micro-batches, or with the next larger number that divides its batch size."""
+    # The inherited number of micro-batches may not divide the batch size, and the recipe would then fail to load.
     sequences = rung.changed("", "batch.accumulate=1").recipe.batch.sequences
     parts = next((parts for parts in range(at_least, sequences) if sequences % parts == 0), sequences)
     return rung.changed("", f"batch.accumulate={parts}")
 
 
 def _title_of_rung(recipe: Recipe, first: Recipe) -> str:
-    """Names the model size, and a change of corpus if there is one, because either can change the difference."""
+    """Names the model size, and a change of corpus if there is one, because either can affect the result."""
     corpus = "" if recipe.corpus.source == first.corpus.source else " on another corpus"
     return f"at {count(parameters(recipe))} parameters{corpus}"

@@ -17,7 +17,7 @@ from actbench.analysis.formula.learned import Learned, disagreement
 from actbench.analysis.formula.simple import fit_families
 from actbench.config import load_recipe
 from actbench.report.formula import TRY_LAYERS
-from actbench.trial.settings import DECODERS
+from actbench.trial.settings import SHORT_RECIPES
 from support.commands import command
 from support.pretraining import train
 from support.studies import Here
@@ -173,4 +173,4 @@ def test_ones_own_function_gets_a_simple_form_unless_it_bends_the_value_too(trai
 
 
 def test_the_printed_command_knows_the_layers_of_the_model_that_try_trains():
-    assert load_recipe(DECODERS["muon"]).model.n_layers == TRY_LAYERS
+    assert load_recipe(SHORT_RECIPES["muon"]).model.n_layers == TRY_LAYERS

@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from actbench.nn.build import build
-from actbench.training.finetuning.trainable import tunable
+from actbench.training.finetuning.trainable import count_tunable
 from support.model_sections import LENGTH, VOCABULARY, act, bert_section, gpt_section
 
 BENT = """
@@ -34,7 +34,7 @@ def test_a_layer_within_an_activation_keeps_its_authors_weights(tmp_path):
     state = build(section, VOCABULARY, LENGTH, seed=5).state_dict()
     assert state["layers.1.feed_forward.activation.hidden.weight"].flatten().tolist() == [1, 2, 3]
     assert state["layers.1.feed_forward.activation.hidden.bias"].tolist() == [0.5] * 3
-    assert tunable(section, pools=False)["activation"] == 6 * section.n_layers, "counted without any numbers"
+    assert count_tunable(section, pools=False)["activation"] == 6 * section.n_layers, "counted without any numbers"
 
 
 def test_no_two_weights_start_alike():

@@ -21,7 +21,7 @@ from actbench.report.caveats import caveats
 from actbench.report.figures.activations import plot_over_training
 from actbench.store import identity_hash
 from actbench.training.finetuning.plan import trains_coefficients
-from actbench.training.finetuning.trainable import set_trainable, tunable
+from actbench.training.finetuning.trainable import count_tunable, set_trainable
 from support import fake_runs
 from support.faults import refusal
 from support.model_sections import act, bert_section
@@ -136,7 +136,7 @@ def test_random_biases_are_drawn_by_the_seed(encoder, tmp_path):
 
 def test_question_answering_trains_and_counts_nothing_of_the_pooler(encoder):
     model = with_head(load(encoder), encoder.recipe, TASKS["squad"], 0)
-    sizes = tunable(encoder.recipe.model, pools=False)
+    sizes = count_tunable(encoder.recipe.model, pools=False)
     assert set_trainable(model, "bitfit+activation", seed=0) == sizes["bias"] + sizes["activation"]
     assert not any(parameter.requires_grad for parameter in model.encoder.pooler.parameters())
 

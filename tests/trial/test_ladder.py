@@ -26,7 +26,7 @@ from support.paths import ROOT
 from support.studies import Here
 
 TANH = "gelu(approximate='tanh')"  # at GELU's scale as it is, so it is trained once
-SHIPPED = Trial(("relu",), recipe=settings.LONG_DECODERS["muon"], ladder=True, rungs=5)
+SHIPPED = Trial(("relu",), recipe=settings.LONG_RECIPES["muon"], ladder=True, rungs=5)
 
 
 @pytest.fixture
@@ -35,7 +35,7 @@ def tiny_ladder(tiny_recipe, write, monkeypatch):
     first = tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1}, optimizer={"kind": "muon"})
     rung = "{{extends: gpt.yaml, name: rung-{0}, model: {{n_layers: {0}}}, budget: {{steps: {1}}}}}"
     higher = [write(rung.format(number, steps), f"{number}.yaml") for number, steps in {2: 2, 3: 2000}.items()]
-    monkeypatch.setitem(settings.LONG_DECODERS, "muon", first)
+    monkeypatch.setitem(settings.LONG_RECIPES, "muon", first)
     monkeypatch.setattr(settings, "HIGHER_RUNGS", higher)
     monkeypatch.setattr(ladder, "CPU_RUNGS", 3)
     for constant, value in {"TIMED_STEPS": 1, "TIMED_RUNG_STEPS": 1, "START_S": 54}.items():
@@ -184,7 +184,7 @@ def test_every_rung_is_larger_and_trains_as_long_for_its_size():
 
 @pytest.mark.slow
 def test_the_first_rungs_optimiser_and_rate_carry_over():
-    changed = replace(SHIPPED, recipe=settings.LONG_DECODERS["adamw"], changes=("optimizer.lr=2e-3",))
+    changed = replace(SHIPPED, recipe=settings.LONG_RECIPES["adamw"], changes=("optimizer.lr=2e-3",))
     assert {recipe.optimizer.kind for recipe in changed.recipes} == {"adamw"}
     assert [recipe.optimizer.lr for recipe in changed.recipes] == [2e-3, 1e-3, 2e-4, 2e-4, 1.2e-4], "a fifth of each"
     assert replace(changed, changes=()).recipes[2:] == SHIPPED.recipes[2:], "the GPU rungs' runs serve both"

@@ -53,8 +53,8 @@ def known_losses(tiny_recipe, write, monkeypatch):
         return 3 + TO_GELU[name][is_long][is_matched] + noise
 
     short = tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1}, optimizer={"kind": "muon"})
-    monkeypatch.setitem(settings.DECODERS, "muon", short)
-    monkeypatch.setitem(settings.LONG_DECODERS, "muon", write("{extends: gpt.yaml, name: long, budget: {steps: 2}}"))
+    monkeypatch.setitem(settings.SHORT_RECIPES, "muon", short)
+    monkeypatch.setitem(settings.LONG_RECIPES, "muon", write("{extends: gpt.yaml, name: long, budget: {steps: 2}}"))
     monkeypatch.setattr(Pretraining, "_validation_loss", loss)
     monkeypatch.setattr(timing, "_seconds_of_step", lambda *arguments: 1.0)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
@@ -170,8 +170,8 @@ def test_only_the_usual_trial_can_be_quick(option):
     assert "only the default mode" in refusal(try_activations, "relu", quick=True, **option)
 
 
-@pytest.mark.parametrize("optimizer", settings.DECODERS)
+@pytest.mark.parametrize("optimizer", settings.SHORT_RECIPES)
 def test_both_lengths_train_one_model_alike(optimizer):
-    short, long = load_recipe(settings.DECODERS[optimizer]), load_recipe(settings.LONG_DECODERS[optimizer])
+    short, long = load_recipe(settings.SHORT_RECIPES[optimizer]), load_recipe(settings.LONG_RECIPES[optimizer])
     differing = {key for key, section in short if section != getattr(long, key)}
     assert differing == {"name", "budget", "validation", "checkpoint", "hardware"}

@@ -21,7 +21,7 @@ from actbench.trial.results.result import Result
 from actbench.trial.results.sentences import conclusions
 from actbench.trial.results.summary import TrialSummary
 from actbench.trial.results.table import tables, thorough_tables
-from actbench.trial.settings import DECODERS
+from actbench.trial.settings import SHORT_RECIPES
 from support import fake_runs
 
 NOISE = (1.0, -1.2, 0.8, -0.9, 1.1, -0.8)
@@ -251,7 +251,7 @@ def test_a_function_that_diverges_only_as_written_is_recommended_scaled_and_with
 
 @pytest.mark.slow
 def test_a_win_in_the_decoder_of_try_leads_to_the_ladder_and_names_the_optimiser(result):
-    trial = Trial(("silu",), ("gelu", "swiglu"), recipe=DECODERS["muon"], steps=900)
+    trial = Trial(("silu",), ("gelu", "swiglu"), recipe=SHORT_RECIPES["muon"], steps=900)
     screen = TrialSummary(trial, "gelu", [result(difference(-0.05), difference(-0.05))], Mock(failed={})).to_text()
     assert screen.endswith("try silu --against gelu --recipe femto/gpt-lasting --set seed=6 --ladder --seeds 6")
     assert "These runs use Muon" in screen and "--recipe femto/gpt-quiet-adamw" in screen
@@ -309,7 +309,7 @@ def test_a_figure_leaves_out_what_rests_on_survivors(result, monkeypatch):
 
 @pytest.mark.slow
 def test_a_thorough_trial_that_lacks_a_setting_has_no_trend(result):
-    trial = Trial(("silu",), recipe=DECODERS["adamw"], thorough=True)
+    trial = Trial(("silu",), recipe=SHORT_RECIPES["adamw"], thorough=True)
     rows = [result(difference(-0.03), difference(-0.03), title) for title in SETTINGS]
     assert conclusions(trial, "gelu", rows, "")["silu"].trend == "holds"
     assert conclusions(trial, "gelu", rows[:3], "")["silu"].trend is None
@@ -359,7 +359,9 @@ def test_a_function_that_loses_by_its_scale_alone_is_to_be_used_rescaled(result)
 @pytest.mark.parametrize("thorough", [False, True])
 def test_advice_names_its_steps_and_their_limit(result, thorough):
     rows = [result(difference(-0.05), difference(-0.05), each) for each in SETTINGS[: 4 if thorough else 1]]
-    summary = TrialSummary(Trial(("silu",), recipe=DECODERS["muon"], thorough=thorough), "gelu", rows, Mock(failed={}))
+    summary = TrialSummary(
+        Trial(("silu",), recipe=SHORT_RECIPES["muon"], thorough=thorough), "gelu", rows, Mock(failed={})
+    )
     text = summary.to_text()
     assert "Measured after 200 steps." in text
     assert ("Longer training may" if thorough else f"{LIMIT} For long runs, use --recipe femto/gpt-lasting") in text

@@ -9,7 +9,7 @@ from actbench.messages import sent_to
 from actbench.trial.checks import check_trial
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import _gain_with_biases, _sizes_differ
-from actbench.trial.settings import DECODERS
+from actbench.trial.settings import SHORT_RECIPES
 from support.faults import refusal
 from support.paths import ROOT
 from support.studies import Here
@@ -47,7 +47,7 @@ def test_the_warning_ends_with_a_change_that_ends_it(trial, change):
 
 @pytest.mark.slow
 def test_a_ladder_is_not_told_to_set_what_it_refuses():
-    said = said_first(Trial((f"{FILE}:Fixed",), recipe=DECODERS["muon"], block=True, ladder=True))
+    said = said_first(Trial((f"{FILE}:Fixed",), recipe=SHORT_RECIPES["muon"], block=True, ladder=True))
     assert "take `d_ff`" in said and "--set" not in said
 
 

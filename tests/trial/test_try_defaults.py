@@ -12,7 +12,7 @@ from actbench.config.optimizer import OptimizerSection
 from actbench.config.shipped import FOLDER
 from actbench.study import load_study
 from actbench.trial.run import plan_trial
-from actbench.trial.settings import DECODERS, LONG_DECODERS
+from actbench.trial.settings import LONG_RECIPES, SHORT_RECIPES
 from actbench.trial.timing import Machine
 from support.commands import command
 from support.faults import refusal
@@ -127,4 +127,4 @@ def test_a_recipe_means_the_same_however_it_is_named(asked):
 
 def test_every_optimiser_has_a_short_and_a_long_decoder():
     kinds = get_args(OptimizerSection.model_fields["kind"].annotation)
-    assert set(kinds) == set(DECODERS) == set(LONG_DECODERS)
+    assert set(kinds) == set(SHORT_RECIPES) == set(LONG_RECIPES)

@@ -1,4 +1,4 @@
-"""The activation names of torch.nn and transformers. actbench accepts them, but its catalogue omits them.
+"""The activation names of torch.nn and transformers. actbench accepts them, but does not list them as built in.
 
 torch's modules are used unchanged, with their options. The few formulas from the transformers library are reimplemented
 here, because importing that library takes seconds. A test compares them with transformers' ACT2FN.

@@ -22,19 +22,18 @@ def watch_optimizers(model: nn.Module, old_parameters: Collection[nn.Parameter])
     """
     old_ids = set(map(id, old_parameters))
     new = [parameter for parameter in model.parameters() if id(parameter) not in old_ids]
+    if not new:
+        return
 
     def check(optimizer: Optimizer, args: Any, kwargs: Any) -> None:
         with_gradients = {id(parameter) for parameter in new if parameter.grad is not None}
-        if (
-            with_gradients
-            and not with_gradients <= _held_by(optimizer)
-            and not with_gradients <= _held_by(*_all_optimizers())
-        ):
+        missing = with_gradients - _held_by(optimizer)
+        if missing and missing - _held_by(*_all_optimizers()):  # finding all optimisers is slow, so it comes second
             raise BadInput(MADE_BEFORE_SWAP)
         if with_gradients:
             new.clear()  # one successful check is enough
 
-    for optimizer in _all_optimizers() if new else ():
+    for optimizer in _all_optimizers():
         if _held_by(optimizer) & old_ids:
             optimizer.register_step_pre_hook(check)
 

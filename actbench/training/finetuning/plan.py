@@ -16,7 +16,7 @@ from actbench.config.finetuning import (
     UNCLIPPED,
     WITHOUT_COEFFICIENTS,
     FinetuneGrid,
-    random_biases,
+    random_bias_count,
     trained_kinds,
     with_swap_defaults,
 )
@@ -30,7 +30,7 @@ from actbench.legacy.compat import finetuning_folder, turns_clipping_off
 from actbench.store import Run, identity_hash
 from actbench.store.schema import MANY_CUT
 from actbench.store.writer import PlannedRun
-from actbench.training.finetuning.trainable import tunable
+from actbench.training.finetuning.trainable import count_tunable
 from actbench.training.identity import activation_tag, example_hashes, finetuning_name
 from actbench.training.runtime.loggers import check_installed
 from actbench.training.warm_start import has_swapped_activation
@@ -190,12 +190,12 @@ def _with_room_for_table(settings: FinetuneSettings, parent: Run, data: TaskData
 
 def trains_coefficients(mode: str, model: BertSection | GptSection, *, spans: bool) -> bool:
     """Whether a mode trains any of the model's activation coefficients. A task with `spans` uses no pooler."""
-    return "activation" in trained_kinds(mode) and tunable(model, pools=not spans)["activation"] > 0
+    return "activation" in trained_kinds(mode) and count_tunable(model, pools=not spans)["activation"] > 0
 
 
 def has_coefficients_for(mode: str, model: BertSection | GptSection, *, spans: bool) -> bool:
     """Returns False if the mode specifically trains or freezes activation coefficients, and the model has none."""
-    return mode not in WITHOUT_COEFFICIENTS or tunable(model, pools=not spans)["activation"] > 0
+    return mode not in WITHOUT_COEFFICIENTS or count_tunable(model, pools=not spans)["activation"] > 0
 
 
 def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: BertSection | GptSection) -> None:
@@ -229,11 +229,11 @@ def _check_mode(mode: str, model: BertSection | GptSection, *, spans: bool) -> N
         raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
     if "weight" in trained_kinds(mode) or "bias" not in trained_kinds(mode):
         return
-    n_biases = tunable(model, pools=not spans)["bias"]
+    n_biases = count_tunable(model, pools=not spans)["bias"]
     if n_biases == 0:  # as in LLaMA's layout
         hint = "use 'full', 'activation' or 'head' instead"
         raise BadInput(Problem(f"'{mode}' trains biases, and the model has none", key="tune", hint=hint))
-    n_requested = random_biases(mode)
+    n_requested = random_bias_count(mode)
     if n_requested is not None and n_requested > n_biases:
         message = f"the model has fewer biases than {n_requested:,}"
         raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{n_biases}"))

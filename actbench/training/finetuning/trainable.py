@@ -8,7 +8,7 @@ import functools
 import torch
 from torch import nn
 
-from actbench.config.finetuning import random_biases, trained_kinds
+from actbench.config.finetuning import random_bias_count, trained_kinds
 from actbench.config.schema import BertSection, GptSection
 from actbench.data.keys import keyed_generator
 from actbench.nn.bert import Bert, BertClassifier, Finetuned
@@ -17,9 +17,9 @@ from actbench.nn.gpt import Gpt
 
 
 def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
-    """Freezes a new fine-tuning model. Only its head and the parameters that `mode` selects stay trainable.
+    """Freezes all parameters of a new fine-tuning model, except its task head and those that `mode` selects.
 
-    Returns the number of trainable parameters, excluding the head.
+    Returns the number of trainable parameters, excluding the task head.
 
     The mode random-bias trains a random subset of all bias entries, chosen by `seed`. The gradients of the other
     entries are set to zero. AdamW then leaves those entries unchanged, because biases have no weight decay.
@@ -32,7 +32,7 @@ def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
     model.requires_grad_(False)
     for parameter in (*trained, *head):
         parameter.requires_grad_(True)
-    count = random_biases(mode)
+    count = random_bias_count(mode)
     if count is None:
         return _size(trained)
     _train_random_entries(parts["bias"], count, seed)
@@ -61,7 +61,7 @@ def encoder_parts(encoder: Bert | Gpt, *, pools: bool) -> dict[str, list[nn.Para
 
 
 @functools.lru_cache  # a study calls this for each of its many fine-tunings
-def tunable(model: BertSection | GptSection, *, pools: bool) -> dict[str, int]:
+def count_tunable(model: BertSection | GptSection, *, pools: bool) -> dict[str, int]:
     """Counts the parameters in each group of `encoder_parts`, without allocating them.
 
     The model is built with a vocabulary size and a length of 1, so the count of "weight" omits most of the embeddings.

@@ -34,7 +34,7 @@ from actbench.trial.results.figure import plot_settings
 from actbench.trial.results.result import Result, ResultFacts
 from actbench.trial.results.sentences import conclusions, worth_sentences
 from actbench.trial.results.units import Units, measure_units, units_lines
-from actbench.trial.settings import DECODERS, LONG_DECODERS
+from actbench.trial.settings import LONG_RECIPES, SHORT_RECIPES
 
 
 @dataclass(frozen=True)
@@ -141,7 +141,8 @@ class TrialSummary:
             line for sentence in self._neuron_statistics for line in wrapped(strip_control_chars(sentence), width)
         ]
         lines.append(f"To reproduce: {self.trial.command}")
-        adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
+        adamw_for_muon = {recipes["muon"]: recipes["adamw"] for recipes in (SHORT_RECIPES, LONG_RECIPES)}
+        adamw = adamw_for_muon.get(self.trial.recipe)
         if adamw and self.trial.mode is not THOROUGH and not self.trial.sets("optimizer"):
             with_adamw = replace(self.trial, recipe=adamw)
             subject = "These runs" if self.trial.recipes[-1].optimizer.kind == "muon" else "The smaller models"
@@ -232,7 +233,7 @@ class TrialSummary:
         length = f"Measured after {value_range([result.steps for result in self._judged])} steps."
         if self.trial.mode.has_first_look or self.trial.mode is THOROUGH:  # they compare two lengths of one model
             return [f"{length} Longer training may change the verdict."]
-        longer = {DECODERS[kind]: LONG_DECODERS[kind] for kind in DECODERS}.get(self.trial.settings[0].file)
+        longer = {SHORT_RECIPES[kind]: LONG_RECIPES[kind] for kind in SHORT_RECIPES}.get(self.trial.settings[0].file)
         remedy = f" For long runs, use --recipe {longer}." if longer else ""
         return [f"{length} {LIMIT}{remedy}"]
 
