@@ -1,7 +1,7 @@
-# Common tasks. `make reproduce` and `make test` need only Python 3.11 to 3.14.
-# The pinned torch has no wheels for a newer Python. If python3 is unsupported, another Python on PATH is used.
-IS_SUPPORTED := -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))'
-PYTHONS := python3 python3.14 python3.13 python3.12 python3.11
+# Common tasks. `make reproduce` and `make test` need only Python 3.14 or 3.15.
+# The pinned torch has no wheels for a newer Python. 3.14 is preferred, because Ray has no wheels for 3.15.
+IS_SUPPORTED := -c 'import sys; sys.exit(not (3, 14) <= sys.version_info[:2] <= (3, 15))'
+PYTHONS := python3.14 python3 python3.15
 PYTHON ?= $(firstword $(foreach name,$(PYTHONS),$(shell $(name) $(IS_SUPPORTED) 2>/dev/null && echo $(name))) python3)
 VENV := .venv
 BIN := $(VENV)/bin
@@ -18,8 +18,8 @@ help:  ## Show this list
 install: $(TOOLS)  ## Create .venv with actbench's pinned dependencies and the development tools
 
 $(INSTALLED): pyproject.toml constraints.txt
-	@$(PYTHON) $(IS_SUPPORTED) || { echo "actbench's pinned dependencies need Python 3.11 to 3.14: install one of these versions, or give PYTHON=path/to/python" >&2; exit 2; }
-	@[ ! -e $(BIN)/python ] || $(BIN)/python $(IS_SUPPORTED) || { echo "$(VENV) uses a Python other than 3.11 to 3.14: remove it with 'make clean'" >&2; exit 2; }
+	@$(PYTHON) $(IS_SUPPORTED) || { echo "actbench's pinned dependencies need Python 3.14 or 3.15: install one of these versions, or give PYTHON=path/to/python" >&2; exit 2; }
+	@[ ! -e $(BIN)/python ] || $(BIN)/python $(IS_SUPPORTED) || { echo "$(VENV) uses a Python other than 3.14 or 3.15: remove it with 'make clean'" >&2; exit 2; }
 	$(PYTHON) -m venv $(VENV)
 	$(INSTALL) -e .
 	@touch $@

@@ -11,6 +11,7 @@ import os
 import re
 import zlib
 from collections.abc import Iterator
+from compression import zstd
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -111,7 +112,7 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
             yield file
     except FileNotFoundError:
         raise BadInput(Problem("no such file", str(path))) from None
-    except (OSError, EOFError, zlib.error) as error:
+    except (OSError, EOFError, zlib.error, zstd.ZstdError) as error:
         raise unreadable(path, error) from None
 
 
@@ -120,9 +121,7 @@ def _decompressed(path: Path) -> Any:
     if suffix in (".gz", ".gzip"):
         return gzip.open(path)
     if suffix in (".zst", ".zstd"):
-        import pyarrow  # the standard library reads zstd from Python 3.14 on
-
-        return pyarrow.input_stream(path.open("rb"), compression="zstd")
+        return zstd.open(path)
     return path.open("rb", buffering=0)
 
 

@@ -107,7 +107,7 @@ def collect(folder: Path, table: Path, follow_up_table: Path | None = None) -> N
         _add(pd.DataFrame(row for run in pretrained for row in curve_rows(run)), table, key=("run", "slot"))
         return
     for of_model in grouped(pretrained, lambda run: run.recipe.name).values():
-        _add(pd.DataFrame(map(pretraining_row, of_model, labels(of_model))), table)
+        _add(pd.DataFrame(map(pretraining_row, of_model, labels(of_model), strict=True)), table)
     if not pretrained and follow_up_table is None:
         follow_up_table = table
     if follow_up_table is not None:

@@ -60,7 +60,7 @@ class Setting(NamedTuple):
         return findings_on(results, family, METRICS["score"])[row, GELU]
 
     @property
-    def sensitive_tasks(self) -> "Setting":
+    def sensitive_tasks(self) -> Setting:
         """This setting, restricted to the tasks that are sensitive to pre-training."""
         gelu = task_means(self.results(GELU), self.tasks)
         untrained = task_means(self.results(UNTRAINED), self.tasks)

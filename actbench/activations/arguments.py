@@ -5,6 +5,7 @@ This module also names the options that actbench reads itself and does not pass 
 
 import inspect
 import math
+from annotationlib import Format
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -107,8 +108,8 @@ def whole_number(value: Any) -> Any:
 
 def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
     """Returns the parameters of a class or function, without *args and **kwargs. Empty if it has no signature."""
-    try:
-        parameters = inspect.signature(function).parameters.values()
+    try:  # an annotation may use a name that is imported only for type checkers
+        parameters = inspect.signature(function, annotation_format=Format.FORWARDREF).parameters.values()
     except ValueError:
         return []
     variadic = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)

@@ -1,5 +1,7 @@
 """Makes building an activation independent of the process's random state, default device and default dtype."""
 
+from __future__ import annotations
+
 import contextlib
 import hashlib
 import random
@@ -44,7 +46,7 @@ def on_cpu() -> contextlib.AbstractContextManager[Any]:
     return contextlib.nullcontext() if torch.empty(0).is_cpu else torch.device("cpu")
 
 
-def widen(module: "nn.Module") -> bool:
+def widen(module: nn.Module) -> bool:
     """Casts low-precision floating-point parameters and buffers to fp32. Returns whether there were any."""
     tensors = [*module.parameters(), *module.buffers()]
     narrow = [tensor for tensor in tensors if tensor.dtype.is_floating_point and tensor.dtype.itemsize < 4]

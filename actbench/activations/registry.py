@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from importlib.metadata import EntryPoint, EntryPoints, distributions
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from actbench.activations import functions
 from actbench.activations.custom import loading
@@ -25,7 +25,6 @@ from actbench.legacy.module_paths import MOVED_TO
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
-C = TypeVar("C", bound="type[Activation]")
 
 PACKAGE = "actbench.activations"  # also the group of entry points that plug-ins use: name = "module:Class"
 # A user or a plug-in may override these built-in activations with one of the same name, because stored runs may have
@@ -39,7 +38,7 @@ TORCH_ALIASES = {"nn", "F", "nn.functional"}  # the usual import aliases of torc
 _registered: dict[str, type[Activation]] = {}
 
 
-def register(name: str) -> Callable[[C], C]:
+def register[C: type[Activation]](name: str) -> Callable[[C], C]:
     """Class decorator that registers an `Activation` under `name`. Raises ValueError if the name is taken."""
 
     def add(cls: C) -> C:

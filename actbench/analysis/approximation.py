@@ -13,13 +13,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import linear_regression
-from typing import NamedTuple, NotRequired
+from typing import NamedTuple, NotRequired, TypedDict
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.func import functional_call, grad, vmap
-from typing_extensions import TypedDict
 
 from actbench.activations import code_hash, create, get
 from actbench.activations.notation import name_and_options
@@ -204,7 +203,7 @@ def _read(path: Path, identity: FitIdentity) -> Fit:
         seeds = [str(seed) for seed in identity["seeds"]]
         rms = dict(zip(seeds, data["rms"], strict=True))
         largest = dict(zip(seeds, data["largest"], strict=True))
-    except (BadInput, ValueError):
+    except BadInput, ValueError:
         raise damaged from None
     digest = data.pop("sha256", None)  # older files have none
     if digest is not None and digest != data_sha256(data):

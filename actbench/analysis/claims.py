@@ -103,7 +103,7 @@ class Claim(Section):
         """The direction, with its default resolved."""
         return self.direction or BETTER.get(self.quantity, "higher")
 
-    def spelled_out(self) -> "Claim":
+    def spelled_out(self) -> Claim:
         """Returns the claim with explicit defaults and without `paper`, so that equivalent claims compare equal."""
         return self.model_copy(update={"measure": self.quantity, "direction": self.expected_direction, "paper": ""})
 

@@ -9,7 +9,7 @@ replacement) is treated like an activation.
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from statistics import median
-from typing import Any, Literal, NotRequired, TypedDict, TypeVar
+from typing import Any, Literal, NotRequired, TypedDict
 
 from actbench.analysis.cohort_names import Group, Subject, cohort_names, model_names
 from actbench.analysis.grids import Choice, choose
@@ -25,8 +25,6 @@ from actbench.store import Run, identity_hash
 from actbench.store.index import flat
 from actbench.store.schema import AnalysisRecord, Measure, Settings, Summary
 
-Item = TypeVar("Item")
-Key = TypeVar("Key", bound=Hashable)
 SeedKey = tuple[int, int]  # (pre-training seed, fine-tuning seed); a pre-training run has 0 for the second
 
 TUNE = "tune"  # the fine-tuning setting that is part of labels
@@ -167,7 +165,7 @@ class Cohort:
         return [variant for variant in self.variants if short_name(variant.first.activation) == activation]
 
 
-def grouped(items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list[Item]]:
+def grouped[Item, Key: Hashable](items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list[Item]]:
     """Returns the items by their key; keys and items keep their order."""
     groups: dict[Key, list[Item]] = {}
     for item in items:

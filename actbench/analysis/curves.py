@@ -221,7 +221,7 @@ def _check_constant_buffers(run: Run, slot: Slot) -> None:
 
 
 def _have_same_buffers(first: Activation, second: Activation) -> bool:
-    return all(map(torch.equal, first.buffers(), second.buffers()))
+    return all(map(torch.equal, first.buffers(), second.buffers(), strict=True))
 
 
 def _with_coefficients(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:

@@ -4,12 +4,10 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean, stdev, variance
-from typing import TypeVar
 
 from scipy import special
 
 Interval = tuple[float, float]
-Seed = TypeVar("Seed", int, str, tuple[int, int])
 
 CONFIDENCE = 0.95
 TAIL = (1 - CONFIDENCE) / 2
@@ -38,7 +36,9 @@ class Estimate:
         return self.mean - half, self.mean + half
 
 
-def pair_up(treatment: Mapping[Seed, float], baseline: Mapping[Seed, float]) -> dict[Seed, float]:
+def pair_up[Seed: (int, str, tuple[int, int])](
+    treatment: Mapping[Seed, float], baseline: Mapping[Seed, float]
+) -> dict[Seed, float]:
     """Treatment minus baseline for each seed that both have, in the order of the seeds."""
     return {seed: treatment[seed] - baseline[seed] for seed in sorted(treatment.keys() & baseline.keys())}
 

@@ -134,7 +134,7 @@ class SideProcess:
         try:
             self.pipe.send(steps)
             answer = self.pipe.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self.process.join()
             raise RunFailed(f"the process ended with exit code {self.process.exitcode}") from None
         if isinstance(answer, RunFailed):

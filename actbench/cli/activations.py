@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from actbench.activations.custom.check import Verdict
     from actbench.activations.describe import Description
 
-N = TypeVar("N", int, float)
 
 PLOT_ROWS, MAX_COLUMNS, INDENT = 12, 72, 14  # the layout of `show`
 MAX_VALUES = 6  # initial values shown per parameter
@@ -319,7 +318,7 @@ def fit(
     print("\n".join([title, errors, *coefficients, "", "in a recipe:", *recipe]))
 
 
-def _pair(option: str, text: str, kind: Callable[[str], N], example: str) -> tuple[N, N]:
+def _pair[N: (int, float)](option: str, text: str, kind: Callable[[str], N], example: str) -> tuple[N, N]:
     try:
         first, second = map(kind, text.split(","))
     except ValueError:

@@ -1,5 +1,7 @@
 """`actbench plot`: draw activations and finished runs."""
 
+from __future__ import annotations
+
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
@@ -253,7 +255,7 @@ def scaling(
         print("\n".join(line for sentence in sentences for line in wrapped(sentence, terminal_width())))
 
 
-def _pretraining_runs(references: list[str] | None, folder: Path, where: str | None) -> "list[Run]":
+def _pretraining_runs(references: list[str] | None, folder: Path, where: str | None) -> list[Run]:
     """Returns the pre-training runs that `runs_to_compare` selects. Raises BadInput if there are none."""
     pretrained = [run for run in runs_to_compare(references, folder, where) if run.measure == "pretrain"]
     if not pretrained:

@@ -1,5 +1,7 @@
 """`actbench runs compare` and `actbench runs test`: two runs side by side, and many against a baseline."""
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -72,7 +74,7 @@ def _cell(value: object) -> str:
     return "-" if value is None else as_text(value)
 
 
-def _difference(row: "NumberPair") -> list[str]:
+def _difference(row: NumberPair) -> list[str]:
     a, b, difference = (readable(row["key"], value) for value in (row["a"], row["b"], abs(row["difference"])))
     return [row["key"], a, b, f"{'−' if row['difference'] < 0 else '+'}{difference}"]
 

@@ -1,7 +1,5 @@
 """`actbench try`: is an activation better?"""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

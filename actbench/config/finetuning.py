@@ -12,10 +12,6 @@ from actbench.config.reading.yaml_source import Source, parse_value
 from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
 from actbench.errors import BadInput, Problem, nearest
 
-S = TypeVar("S", bound="FinetuneSettings")
-G = TypeVar("G", bound="FinetuneGrid")
-V = TypeVar("V")
-
 FULL = "full"
 # What each mode trains besides the head: biases, the activations' coefficients, and all other weights.
 TRAINED: Mapping[str, frozenset[str]] = {
@@ -126,7 +122,7 @@ class FinetuneSettings(Section):
         return {name for name in SWAP_SETTINGS if not getattr(self, name)}
 
 
-def with_swap_defaults(settings: S, *, swapped: bool, coefficients_learn: bool) -> S:
+def with_swap_defaults[S: FinetuneSettings](settings: S, *, swapped: bool, coefficients_learn: bool) -> S:
     """Fills in the defaults of the SWAP_SETTINGS and of the learning rate of whitened coefficients.
 
     `swapped` says whether the activation was swapped into a trained model. A setting that would have no effect is
@@ -169,12 +165,13 @@ class SquadSettings(FinetuneSettings):
         return {**data, "epochs": 20 if data.get("train_size") else 10}
 
 
-def _not_empty(values: tuple[V, ...]) -> tuple[V, ...]:
+def _not_empty[V](values: tuple[V, ...]) -> tuple[V, ...]:
     if not values:
         raise ValueError("no values to try")
     return values
 
 
+V = TypeVar("V")
 Values = Annotated[Several[V], AfterValidator(_not_empty)] | None  # None: the setting is not searched
 
 
@@ -198,7 +195,7 @@ class FinetuneGrid(Section):
         """The settings that vary, in the schema's order."""
         return tuple(name for name in type(self).model_fields if getattr(self, name) is not None)
 
-    def points(self, settings: S, *, coefficients_learn: bool) -> list[S]:
+    def points[S: FinetuneSettings](self, settings: S, *, coefficients_learn: bool) -> list[S]:
         """Returns a copy of `settings` for each distinct combination of the grid's values.
 
         Settings of the coefficients are not varied if no coefficients are trained.
@@ -222,7 +219,7 @@ class SquadGrid(FinetuneGrid):
     max_answer_length: Values[Positive] = None
 
 
-def read_grid(axes: Iterable[str], section: type[G]) -> G:
+def read_grid[G: FinetuneGrid](axes: Iterable[str], section: type[G]) -> G:
     """Parses "key=value,value" strings into a grid. Raises BadInput that quotes the offending --grid argument."""
     source = Source({})
     for axis in axes:

@@ -3,8 +3,6 @@
 A slot is an activation site: "layers.0" is the first feed-forward block, and "pooler" is BERT's pooler.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal

@@ -1,7 +1,5 @@
 """The `optimizer` and `schedule` sections of a recipe: how weights and activation coefficients are trained."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import Field, Strict, model_validator

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from actbench.activations import canonical, source_file
 from actbench.activations.arguments import per_layer
@@ -29,8 +29,6 @@ LAYER = "layers."
 EXPERT = ".expert."  # appears in a slot's name if each expert of the layer has its own coefficients
 POOLER = "pooler"
 POOLER_DEFAULT = ActivationSpec(name="tanh")  # as in BERT
-
-Spec = TypeVar("Spec", ActivationSpec, ActivationOverride)
 
 
 def activation_spec(text: str) -> ActivationSpec:
@@ -193,7 +191,7 @@ def as_recorded(recipe: Recipe) -> Recipe:
     "path/to/mine.py:MyAct" becomes "activation-1f2e3d4c.py:MyAct"; options at their defaults are left out.
     """
 
-    def recorded(spec: Spec) -> Spec:
+    def recorded[Spec: (ActivationSpec, ActivationOverride)](spec: Spec) -> Spec:
         given_fields = spec.model_fields_set & set(type(spec).model_fields)  # without the activation's options
         keys = {key: getattr(spec, key) for key in given_fields}
         options = spec.__pydantic_extra__ or {}

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 from actbench.activations import code_hash, create, get
 from actbench.activations.arguments import in_layer, is_block, per_layer
 from actbench.activations.constructor import is_gated, suitable_width
-from actbench.config.model import ActivationSpec, BertSection, GptSection, MatchedScale
-from actbench.config.placement import POOLER, Spec, with_layer_specs, written_placement
+from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, MatchedScale
+from actbench.config.placement import POOLER, with_layer_specs, written_placement
 
 if TYPE_CHECKING:
     from actbench.activations import Activation
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def with_matched_scales(model: BertSection | GptSection) -> BertSection | GptSection:
     """Returns the model with the constants that scale-match its activations to GELU. The pooler is unchanged."""
 
-    def matched(spec: Spec) -> Spec:
+    def matched[Spec: (ActivationSpec, ActivationOverride)](spec: Spec) -> Spec:
         k, c = _match(model, spec.name, spec.__pydantic_extra__ or {}).scale
         scale = None if (k, c) == (1, 1) else MatchedScale(input=k, output=c)
         return spec.model_copy(update={"matched_scale": scale})
@@ -42,7 +42,7 @@ def with_inherited_scales(
     """
     parents = [spec for slot, spec in written_placement(parent).items() if slot != POOLER]
 
-    def inherited(spec: Spec) -> Spec:
+    def inherited[Spec: (ActivationSpec, ActivationOverride)](spec: Spec) -> Spec:
         for other in parents:
             if (other.name, other.options) == (spec.name, spec.__pydantic_extra__):
                 return spec.model_copy(update={"matched_scale": other.matched_scale})

@@ -4,8 +4,6 @@ A key's docstring is its description in the reference, which `make docs` writes.
 it is obvious.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Annotated, Any, Literal
 

@@ -8,9 +8,9 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 
 from actbench.activations.arguments import whole_number
 
-T = TypeVar("T")
-
 MAX_RANGE = 10_000  # numbers per range, so that a typo cannot exhaust memory
+
+T = TypeVar("T")
 
 Integer = Annotated[int, BeforeValidator(whole_number)]
 Positive = Annotated[Integer, Field(gt=0)]

@@ -144,7 +144,7 @@ def open_entry(folder: Path, *, verify: bool = False) -> Entry | None:
         if meta["format"] != FORMAT:
             return None
         return Entry(folder, meta["facts"], meta.get("what", ""))
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+    except OSError, ValueError, KeyError, TypeError, AttributeError:
         return None
 
 
@@ -238,5 +238,5 @@ def _memo_path(key: Any, kind: str) -> Path:
 def _read(path: Path) -> str | None:
     try:
         return path.read_text(encoding="utf-8") or None  # empty: another process is writing it
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

@@ -14,7 +14,7 @@ class CorpusFacts(TypedDict, total=False):
     source: str
     files: list[FileFacts]
     text_field: str
-    parts: list["CorpusFacts"]  # of a mixture
+    parts: list[CorpusFacts]  # of a mixture
 
 
 class TextSize(TypedDict):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from actbench.data.delimited import MAX_ROW, Fields, read_fields, read_lines, too_long
 from actbench.errors import BadInput, Problem, bad_file
@@ -17,8 +17,6 @@ JSON = (".jsonl", ".ndjson", ".json")  # C4's and Dolma's JSON lines end in .jso
 COLUMNS = (".parquet", ".arrow")
 EXTENSIONS = (*TEXT, *JSON, ".csv", ".tsv", *COLUMNS)
 LONG_SUFFIXES = (".gzip", ".zstd")  # other names of .gz and .zst
-
-T = TypeVar("T")
 
 
 class Row(dict[str, Any]):
@@ -105,7 +103,7 @@ class UnknownLabel(ValueError):
     """A row has a label that its task does not have."""
 
 
-def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **options: Any) -> tuple[list[T], int]:
+def parse_rows[T](path: Path, parse: Callable[[Row], T], tolerance: float = 0, **options: Any) -> tuple[list[T], int]:
     """Applies `parse` to every row, and returns the results and the number of rejected rows.
 
     `parse` can also index the columns by their lower-case names. Raises BadInput like `read_rows`. Also raises

@@ -233,7 +233,7 @@ def _without(block: str, is_copied: np.ndarray) -> str:
     return data[is_kept].tobytes().decode(errors="ignore")  # an n-gram may end inside a character
 
 
-def _append_hashes(hashes: "array[int]", text: bytes) -> bytes:
+def _append_hashes(hashes: array[int], text: bytes) -> bytes:
     """Appends the polynomial hash of each non-overlapping n-gram of the text, and returns the leftover bytes."""
     n_whole = len(text) - len(text) % NGRAM
     if n_whole:

@@ -151,7 +151,7 @@ def choose_threshold(questions: Sequence[Question], spans: Sequence[Span]) -> fl
     The candidates are the midpoints between consecutive margins, the smallest margin minus 1, and the largest plus 1.
     Ties go to the lowest threshold.
     """
-    order = np.argsort([span.null_margin for span in spans], kind="stable")
+    order = np.argsort([span.null_margin for span in spans], kind="stable").tolist()
     margins = np.array([spans[i].null_margin for i in order])
     gains = [f1_v2(spans[i].text, questions[i]) - f1_v2("", questions[i]) for i in order]
     margins = margins[np.isfinite(margins)]

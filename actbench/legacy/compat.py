@@ -309,4 +309,4 @@ def has_wrong_mixture_weights(run: Run) -> bool:
     used_shares = [part["weight"] for part in run.info["data"]["parts"]]
     weights = [part.weight for part in getattr(run.recipe.corpus, "parts", ())]
     stated_shares = [weight / sum(weights) for weight in weights]
-    return not all(map(math.isclose, stated_shares, used_shares))
+    return not all(map(math.isclose, stated_shares, used_shares, strict=False))

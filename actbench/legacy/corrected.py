@@ -16,8 +16,9 @@ from actbench.activations.arguments import AS_RELEASED, RESIZE, is_wrapped_modul
 from actbench.activations.custom.blocks.blueprint import observing
 from actbench.activations.custom.blocks.matrices import Matrix
 from actbench.activations.custom.sources import CORRECTED, RESIZED, TAG
-from actbench.config.placement import Spec, placement, with_layer_specs
-from actbench.config.schema import ActivationSpec, BertSection, GptSection
+from actbench.config.model import ActivationOverride, ActivationSpec
+from actbench.config.placement import placement, with_layer_specs
+from actbench.config.schema import BertSection, GptSection
 from actbench.errors import BadInput
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.width import matched_block, needs_resizing, with_resized_blocks
@@ -50,7 +51,7 @@ def is_corrected(model: BertSection | GptSection, spec: ActivationSpec) -> bool:
     return cls.for_options(spec.options).arguments is not cls.for_options(_as_released(spec).options).arguments
 
 
-def _as_released(spec: Spec) -> Spec:
+def _as_released[Spec: (ActivationSpec, ActivationOverride)](spec: Spec) -> Spec:
     return spec.model_copy(update={AS_RELEASED: True})
 
 

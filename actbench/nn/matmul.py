@@ -41,8 +41,8 @@ def compiles_each_shape(x: torch.Tensor) -> bool:
 
 
 def cpu_has(capability: str) -> bool:
-    """Whether the processor has an extension such as "amx_bf16". False if this version of torch cannot tell."""
-    return hasattr(torch.cpu, "get_capabilities") and bool(torch.cpu.get_capabilities().get(capability))
+    """Whether the processor has an extension such as "amx_bf16"."""
+    return bool(torch.cpu.get_capabilities().get(capability))
 
 
 def _onednn_is_faster() -> bool:

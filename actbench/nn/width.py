@@ -24,9 +24,9 @@ from actbench.activations.cost import flops_per_element
 from actbench.activations.custom.blocks.sizing import size_settings
 from actbench.activations.custom.faults import matrix_parameters
 from actbench.activations.options import create_with
-from actbench.config.model import ActivationOverride
-from actbench.config.placement import POOLER, Spec, placement, with_layer_specs
-from actbench.config.schema import ActivationSpec, BertSection, GptSection
+from actbench.config.model import ActivationOverride, ActivationSpec
+from actbench.config.placement import POOLER, placement, with_layer_specs
+from actbench.config.schema import BertSection, GptSection
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.nn.block import make_feed_forward
 from actbench.nn.custom_block import CustomBlock
@@ -173,7 +173,9 @@ def with_resized_blocks(config: BertSection | GptSection, resize: bool = True) -
     return with_layer_specs(config, lambda spec: _with_resize_option(config, spec, resize))
 
 
-def _with_resize_option(config: BertSection | GptSection, spec: Spec, resize: bool = True) -> Spec:
+def _with_resize_option[Spec: (ActivationSpec, ActivationOverride)](
+    config: BertSection | GptSection, spec: Spec, resize: bool = True
+) -> Spec:
     in_slot = spec.spec if isinstance(spec, ActivationOverride) else spec
     return spec.model_copy(update={RESIZE: resize}) if needs_resizing(config, in_slot) else spec
 

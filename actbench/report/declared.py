@@ -54,7 +54,7 @@ def returned_expression(run: Run) -> str:
         return ""
     try:
         module = ast.parse(run.file(file).read_bytes())
-    except (BadInput, OSError, SyntaxError):
+    except BadInput, OSError, SyntaxError:
         return ""
     definitions = [node for node in module.body if getattr(node, "name", "") == name]
     if definitions and isinstance(definitions[-1], ast.ClassDef):

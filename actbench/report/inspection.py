@@ -8,7 +8,7 @@ from dataclasses import replace
 from os.path import commonpath
 from pathlib import Path
 from statistics import fmean
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -24,7 +24,6 @@ from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import FINDINGS, Run
 from actbench.store.findings import ActivityFindings, RankFindings, SimilarityFindings, UnitsFindings
 
-T = TypeVar("T")
 Variants = Mapping[str, Variant]  # runs of one analysis, by the name to show
 Colours = Mapping[str, str]
 Quantities = dict[tuple[str, ...], dict[str, float]]  # keyed by (slot,), or by (slot, matrix) in the rank analysis
@@ -113,7 +112,7 @@ def _sample_notes(variants: Variants) -> list[str]:
     return [f"{join(names)}: measured on {sample}." for sample, names in names_by_sample.items()]
 
 
-def results(variant: Variant, findings: type[T]) -> list[T]:
+def results[T](variant: Variant, findings: type[T]) -> list[T]:
     """Returns each seed's analysis.json. Raises BadInput for a damaged one."""
     return [run.read(FINDINGS, findings) for run in variant.runs.values()]
 

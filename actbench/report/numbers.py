@@ -1,5 +1,7 @@
 """Formats numbers for display: a true minus sign, no false precision, and a dash for a missing value."""
 
+from __future__ import annotations
+
 import math
 from collections.abc import Callable, Iterable, Sequence
 from statistics import fmean, stdev
@@ -71,7 +73,7 @@ class Rounded(str):
     sign: str
 
     @classmethod
-    def of(cls, template: str, numbers: Sequence[float], usual: int, digits: int, sign: str = "") -> "Rounded":
+    def of(cls, template: str, numbers: Sequence[float], usual: int, digits: int, sign: str = "") -> Rounded:
         text = cls(template.format(*map(fixed(digits, sign), numbers)))
         vars(text).update(template=template, numbers=tuple(numbers), usual=usual, digits=digits, sign=sign)
         return text
@@ -156,7 +158,7 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
     return Rounded.of("{} [{}, {}]", [value, *ends], digits, digits_for(ends, digits), sign)
 
 
-def difference_cell(difference: "Difference | None", digits: int = 3) -> str:
+def difference_cell(difference: Difference | None, digits: int = 3) -> str:
     """Formats a difference with its corrected interval, as in "−0.021 [−0.031, −0.011]"."""
     if difference is None:
         return NOTHING

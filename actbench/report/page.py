@@ -262,7 +262,7 @@ def _files_of_last_report(folder: Path) -> set[str]:
     try:
         listed = json.loads((folder / "tables.json").read_bytes())["files"]
         return {file for file in listed if re.fullmatch(r"(figures|tables)/[\w.-]+\.(svg|pdf|csv|tex)", file)}
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return set()
 
 

@@ -17,6 +17,7 @@ import shutil
 import tarfile
 import zlib
 from collections.abc import Iterable, Mapping
+from compression import zstd
 from pathlib import Path
 from typing import TypedDict
 
@@ -35,7 +36,7 @@ MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
 TAR_MAGIC = slice(257, 262)  # the bytes of a tar file that say "ustar"
 WEIGHTS, TOKENIZER = "model.safetensors", "tokenizer.json"
 STUDY_RECORD = "study.json"  # marks a study's folder, and lists its `runs`
-DECOMPRESSION_ERRORS = (gzip.BadGzipFile, zlib.error, lzma.LZMAError)
+DECOMPRESSION_ERRORS = (gzip.BadGzipFile, zlib.error, lzma.LZMAError, zstd.ZstdError)
 NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
 
 
@@ -229,7 +230,7 @@ def _may_replace(existing: Path, unpacked: Path, archive: Path) -> bool:
     """
     try:
         incoming = set(read_json(unpacked / STUDY_RECORD)["runs"])
-    except (BadInput, KeyError, TypeError):
+    except BadInput, KeyError, TypeError:
         raise _bad(archive, f"{unpacked.name} is not a study's folder") from None
     with contextlib.suppress(BadInput, KeyError, TypeError):
         record = read_json(existing / STUDY_RECORD)
@@ -238,10 +239,7 @@ def _may_replace(existing: Path, unpacked: Path, archive: Path) -> bool:
 
 
 def _unpack(archive: Path, folder: Path) -> dict[str, str]:
-    """Writes the archive's files into `folder`, verifies each, and returns their hashes by name.
-
-    It does not use tarfile's data filter, because Debian 12's Python 3.11.2 lacks it.
-    """
+    """Writes the archive's files into `folder`, verifies each, and returns their hashes by name."""
     sums: dict[str, str] = {}
     seen: set[str] = set()
     try:
@@ -267,7 +265,7 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
                 flush(path)
                 if sha256(path) != sums[member.name]:
                     raise _bad(archive, f"{member.name} is damaged: its sha256 is not the one in {SUMS}")
-    except (FileExistsError, NotADirectoryError):
+    except FileExistsError, NotADirectoryError:
         raise _bad(archive, f"{member.name!r} collides with another name") from None
     except (tarfile.TarError, EOFError, ValueError, OverflowError, *DECOMPRESSION_ERRORS) as error:
         message = f"cannot be read as a tar file: {first_line(error).removesuffix(':')}"

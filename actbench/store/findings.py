@@ -4,7 +4,7 @@ An analysis that reads a corpus also has the keys `text`, `sequences` and `token
 as a layer's feed-forward block.
 """
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from actbench.store.schema import Ranks
 

@@ -160,7 +160,7 @@ def _stamp(path: str) -> str | None:
     """
     try:
         state = os.stat(path)  # noqa: PTH116 -- twice as fast as Path.stat, over thousands of runs
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError:
         return "unreadable"
@@ -174,7 +174,7 @@ def _load(root: Path) -> dict[str, IndexRow]:
         if header != _header(body):
             return {}
         recipes, rows = json.loads(body)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     cached = {}
     for stamp, columns, results, recipe_number in rows:

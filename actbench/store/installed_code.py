@@ -5,8 +5,7 @@ activation calls.
 """
 
 import json
-
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from actbench.activations.custom.fingerprint import agree, fingerprint
 from actbench.activations.custom.sources import installed_hash, is_updated

@@ -80,7 +80,7 @@ class Condition:
         condition = self._as_spelt_in({value for value in values if isinstance(value, str)})
         return {i for i, value in enumerate(values) if condition.matches(value)}
 
-    def _as_spelt_in(self, values: set[str]) -> "Condition":
+    def _as_spelt_in(self, values: set[str]) -> Condition:
         """Returns the condition with its activation name spelt as in the runs, unless a run has the typed spelling."""
         if self.key not in NAME_KEYS or self.text is None or self.text in map(in_file, values):
             return self
@@ -144,7 +144,7 @@ def matching(table: Sequence[IndexRow], expression: str) -> list[IndexRow]:
         return [table[i] for i in sorted(rows(tree.body))]
     except SyntaxError as error:
         raise BadInput(Problem(f"cannot be read: {error.msg}", f"--where {expression}", hint=HINT)) from None
-    except (RecursionError, MemoryError):
+    except RecursionError, MemoryError:
         raise BadInput(Problem("nested too deeply", "--where")) from None
 
 

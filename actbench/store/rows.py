@@ -3,9 +3,7 @@
 import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Literal, NotRequired, cast
-
-from typing_extensions import TypedDict
+from typing import Literal, NotRequired, TypedDict, cast
 
 from actbench.errors import BadInput, Problem
 from actbench.store.schema import Coefficients, Integer, Number, Ranks, Scores, SetLoss, check

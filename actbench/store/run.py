@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from actbench.errors import BadInput, Problem, did_you_mean
 from actbench.files import read_json, user_path
@@ -36,7 +36,6 @@ PREDICTIONS = "predictions.json"  # the answers to questions, which quote the ta
 LEFT_OUT = "left_out.json"  # in an imported run's folder: the files that its archive omitted
 LISTED = 6  # the maximum number of runs that a hint lists
 
-T = TypeVar("T")
 Status = Literal["finished", "running", "failed", "interrupted"]
 HELD_OUT = "held-out documents"  # the corpus name of an evaluation that was given no corpus
 
@@ -116,7 +115,7 @@ class Run:
             raise self._damaged(path)
         return path
 
-    def read(self, name: str, shape: type[T]) -> T:
+    def read[T](self, name: str, shape: type[T]) -> T:
         """Returns the data of one of the run's JSON files, validated against the type `shape`."""
         data = schema.check(self._json(self.folder / name), shape, str(self.folder / name))
         self.file(name)
@@ -293,7 +292,7 @@ def subfolders(root: Path) -> list[str]:
     try:
         with os.scandir(root) as entries:
             return sorted(entry.name for entry in entries if entry.name[0] != "." and _has(entry, "is_dir"))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
 
 

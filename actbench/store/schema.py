@@ -6,14 +6,11 @@ or only runs of later versions, have it. A file may have further keys, which no 
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
-from typing import Annotated, Any, Literal, NotRequired, TypeVar, cast
+from typing import Annotated, Any, Literal, NotRequired, TypedDict, cast
 
 from pydantic import Field, SkipValidation, TypeAdapter, ValidationError
-from typing_extensions import TypedDict  # pydantic requires this one before Python 3.12
 
 from actbench.errors import BadInput, Problem
-
-T = TypeVar("T")
 
 Kind = Literal["pretrain", "finetune", "evaluate", "analyze"]
 # What a run measured. This refines `Kind` for pre-training and evaluation; "evaluate" is the loss on a corpus.
@@ -368,7 +365,7 @@ class LeftOut(TypedDict):
     left_out: list[str]
 
 
-def check(data: object, expected: type[T], where: str) -> T:
+def check[T](data: object, expected: type[T], where: str) -> T:
     """Returns the data as that type. Raises BadInput naming the first key that is missing or has the wrong type."""
     try:
         _adapter(expected).validate_python(data, strict=True)

@@ -1,7 +1,5 @@
 """Writes a run's folder: locks it, appends metrics, and commits it with a manifest."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

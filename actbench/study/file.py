@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import reduce
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
@@ -39,8 +39,6 @@ from actbench.study.reading.snapshot import Snapshot, file_hash, snapshot_of, wi
 from actbench.study.schema import Experiment, Study, keys_of
 from actbench.training.hf.import_model import PREFIX, checkpoint_source
 from actbench.training.hf.pretrained import open_checkpoint
-
-S = TypeVar("S", bound=Section)
 
 MANY_RUNS, MAX_RUNS = 2_000, 50_000  # counted in recipes: one per combination of the axes and the grid
 MAX_FINETUNINGS = 500_000
@@ -162,7 +160,7 @@ def _drafts(experiment: Experiment, base: Source, study: Source, key: str) -> It
 def _with_names_of_runs(study: Study, activations: set[str]) -> Study:
     """Returns the study with the activation names in its baselines, claims and comparisons spelt as in its runs."""
 
-    def respelt(section: S, *keys: str) -> S:
+    def respelt[S: Section](section: S, *keys: str) -> S:
         labels = {key: getattr(section, key) for key in keys}
         changed = {key: spelt_as_in_runs(label, activations) for key, label in labels.items() if label is not None}
         return section.model_copy(update=changed)

@@ -4,8 +4,6 @@ A study file lists them under `follow_ups`, and the classes here are named after
 activations that share a pre-training seed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from importlib.util import find_spec

@@ -133,7 +133,7 @@ class Graph:
         return bool(self.shared_code) and code_key(recipe) in self.shared_code
 
     @listing_once()
-    def extended(self) -> "Graph":
+    def extended(self) -> Graph:
         """Returns the graph updated with the results of its finished tuning runs.
 
         A grid that is extended gets new learning rates, each with a tuning run. Two more kinds of run are planned here,

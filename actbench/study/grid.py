@@ -48,7 +48,7 @@ class Grid:
         neighbour = lrs[1] if best == lrs[0] else lrs[-2]
         return float(f"{best * best / neighbour:.3g}")
 
-    def with_point(self, lr: float, tuning_run: Path) -> "Grid":
+    def with_point(self, lr: float, tuning_run: Path) -> Grid:
         """Returns the grid with one more learning rate, which uses up one extension."""
         tuning_runs = (*self.tuning_runs, tuning_run)
         return replace(self, tuning_runs=tuning_runs, lrs=(*self.lrs, lr), extensions=self.extensions - 1)

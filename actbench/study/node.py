@@ -33,7 +33,7 @@ class Node:
         return 0
 
     @property
-    def shortens(self) -> "Node | None":
+    def shortens(self) -> Node | None:
         """The full-length node, if this node is a copy of it with a smaller budget."""
         return None
 

@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import combinations
-from typing import Any, TypeVar
+from typing import Any
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.labels import activation_label
@@ -26,8 +26,6 @@ from actbench.study.node import ExtrapolatedNode, Node, TunedNode
 from actbench.study.selection import select
 from actbench.study.tasks import Task
 from actbench.training.plan import Plan
-
-AnyNode = TypeVar("AnyNode", bound=Node)
 
 
 def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
@@ -55,7 +53,7 @@ def _requiring_corpora(graph: Graph, hashes: frozenset[str]) -> Graph:
     graph = replace(graph, required_texts=graph.required_texts | hashes)
     moved = {plan.folder: graph.replanned(plan, plan.recipe) for node in graph.nodes for plan in node.plans}
 
-    def with_moved_runs(node: AnyNode) -> AnyNode:
+    def with_moved_runs[AnyNode: Node](node: AnyNode) -> AnyNode:
         changes: dict[str, Any] = {"plans": tuple(graph.replanned(plan, plan.recipe) for plan in node.plans)}
         if isinstance(node, TunedNode):
             tuning_runs = tuple(moved[folder].folder for folder in node.tuning_runs)

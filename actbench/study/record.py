@@ -60,7 +60,7 @@ def read_record(folder: Path) -> StudyRecord | None:
     path = folder / STUDY_RECORD
     try:
         return TypeAdapter(StudyRecord).validate_json(path.read_bytes())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except (OSError, ValidationError) as error:
         why = error.errors()[0]["msg"] if isinstance(error, ValidationError) else error

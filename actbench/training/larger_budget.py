@@ -118,7 +118,7 @@ def _differs_in_budget_alone(run: Run, planned: Plan) -> bool:
         recorded = run.info["recipe"]
         budget = BudgetSection.model_validate(recorded["budget"])
         saving = CheckpointSection.model_validate(recorded["checkpoint"])
-    except (BadInput, KeyError, ValueError):  # damaged, or of another version
+    except BadInput, KeyError, ValueError:  # damaged, or of another version
         return False
     if budget == planned.recipe.budget:
         return False

@@ -1,7 +1,5 @@
 """Pre-training: from a plan to a finished run's folder."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import ExitStack, closing, nullcontext

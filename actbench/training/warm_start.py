@@ -180,7 +180,7 @@ def _is_same_activation(written: Any, inherited: Any) -> bool:
     """Whether an activation, or a list of overrides, agrees with the parent's in every key that the user wrote."""
     if isinstance(written, list):
         others = inherited or []
-        return len(written) == len(others) and all(map(_is_same_activation, written, others))
+        return len(written) == len(others) and all(map(_is_same_activation, written, others, strict=True))
     if isinstance(written, str):
         name, options = name_and_options(written)
         written = {"name": name, **options}

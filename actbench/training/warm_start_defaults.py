@@ -11,7 +11,7 @@ the same learning rates can ruin a published model or a newly swapped-in activat
 import json
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from actbench.activations import has_coefficients
 from actbench.config import Recipe
@@ -26,8 +26,6 @@ from actbench.errors import Problem
 from actbench.messages import log
 from actbench.store import Run
 from actbench.store.lineage import lineage
-
-S = TypeVar("S", bound=ActivationOptimizer)
 
 PUBLISHED_LR = 5e-5  # the default of Hugging Face's Trainer
 HIGHEST_LR = 3e-4  # the highest learning rate from a recipe that is kept for a published model
@@ -150,7 +148,7 @@ def with_swap_defaults(recipe: Recipe, choices: Choices, swapped: Iterable[str])
     return recipe.model_copy(update={"optimizer": optimizer})
 
 
-def _made_safe(settings: S, section: str, choices: Choices, defaults: dict[str, bool]) -> S:
+def _made_safe[S: ActivationOptimizer](settings: S, section: str, choices: Choices, defaults: dict[str, bool]) -> S:
     """Replaces the recipe's settings for coefficients where they suit only training from scratch."""
     safe: dict[str, Any] = {name: True for name, is_on in defaults.items() if is_on}
     if settings.lr is not None and settings.lr > WHITENED_LR:

@@ -78,7 +78,7 @@ class Trial:
             return LADDER
         return THOROUGH if self.thorough else ONE_LENGTH
 
-    def in_mode(self, mode: Mode) -> "Trial":
+    def in_mode(self, mode: Mode) -> Trial:
         """Returns the trial with the flags of another mode. A ladder starts from the recipe of the long runs."""
         kind = optimizer_of(self.recipe)
         return replace(

@@ -33,7 +33,7 @@ class Scaled:
     activation: str
     written: Recipe
     matched: Recipe
-    same_as: "Scaled | None" = None
+    same_as: Scaled | None = None
     caveat: str = ""  # why the scale could not be fully matched; empty if it could
 
     @property

@@ -33,7 +33,7 @@ class Setting:
         """The recipe, before an activation is put into it."""
         return load_recipe(self.file, self.changes)
 
-    def changed(self, title: str, *changes: str) -> "Setting":
+    def changed(self, title: str, *changes: str) -> Setting:
         """Returns the setting with a new title and further overrides."""
         return Setting(self.file, (*self.changes, *changes), title)
 

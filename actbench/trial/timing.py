@@ -56,7 +56,7 @@ class Machine:
     is_local: bool = True
     open_with_jobs: Callable[[int, Path, Path], Launcher] | None = None  # None if the number of jobs is given
 
-    def fitted_to(self, recipes: Sequence[Recipe]) -> "Machine":
+    def fitted_to(self, recipes: Sequence[Recipe]) -> Machine:
         """Returns the machine with a number of parallel runs that suits these recipes, unless the user has set it."""
         if self.open_with_jobs is None:
             return self

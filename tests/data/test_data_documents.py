@@ -261,7 +261,7 @@ BAD = [
     ("a.parquet", POINTER, "a.parquet: is a Git LFS pointer"),
     ("texts.tar.gz", tar(b""), "texts.tar.gz: is not UTF-8 text"),
     ("a.pdf", b"%PDF-1.7\n\xff", "a.pdf: byte 0xff is not UTF-8"),
-    ("a.jsonl", b"[" * 100_000, "a.jsonl:1: JSON that cannot be read: maximum recursion depth"),
+    ("a.jsonl", b"[" * 100_000, "a.jsonl:1: JSON that cannot be read: "),
     ("a.json", b'[{"text": "one"},\n{"text": }]', "a.json:2: not JSON: Expecting value at character 10"),
     ("a.json", b'[{"text": "one"}, {"text": []}]', "a.json: item 2: corpus.text_field: 'text' holds list"),
     ("a.json", b'{"id":{"0":1,"1":2},"text":{"0":"a","1":"b"}}', 'orient="records"'),

@@ -28,11 +28,14 @@ def test_make_passes_over_a_python_that_the_pinned_torch_lacks(tmp_path):
 
     for name in ("Makefile", "pyproject.toml", "constraints.txt"):
         shutil.copy(ROOT / name, tmp_path)
-    install_python("python3", 15)
+    install_python("python3", 16)
     refused = make("reproduce")
-    assert refused.returncode == 2 and "Python 3.11 to 3.14" in refused.stderr.splitlines()[0]
-    install_python("python3.13", 13)
-    assert "python3.13 -m venv" in make("--dry-run", "reproduce").stdout
+    assert refused.returncode == 2 and "Python 3.14 or 3.15" in refused.stderr.splitlines()[0]
+    install_python("python3.15", 15)
+    assert "python3.15 -m venv" in make("--dry-run", "reproduce").stdout
+    install_python("python3", 15)
+    install_python("python3.14", 14)
+    assert "python3.14 -m venv" in make("--dry-run", "reproduce").stdout
 
 
 def test_make_reproduce_has_a_cache_of_its_own_unless_the_user_names_one(tmp_path):

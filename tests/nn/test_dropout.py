@@ -51,7 +51,7 @@ def test_every_step_seed_and_place_has_its_mask_and_the_same_again():
     distinct = [*masks(0, 0), *masks(0, 1), *masks(1, 0), *masks(0, 2**40)]
     for i, mask in enumerate(distinct):
         assert not any(torch.equal(mask, other) for other in distinct[:i])
-    assert all(map(torch.equal, masks(0, 0), distinct[:2]))
+    assert all(map(torch.equal, masks(0, 0), distinct[:2], strict=True))
     assert torch.equal(torch.get_rng_state(), state) and model.state_dict() == {}
 
 

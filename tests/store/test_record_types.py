@@ -4,10 +4,9 @@ import ast
 import json
 import subprocess
 import sys
-from typing import get_args
+from typing import get_args, is_typeddict
 
 import pytest
-from typing_extensions import is_typeddict
 
 from actbench.store import Run, claim, rows, schema
 from support import fake_runs

@@ -60,7 +60,7 @@ class OnlyRows(Plain):
 
 
 class ByKey(Plain):
-    def __init__(self, cfg: "LeftBehind"):  # noqa: F821
+    def __init__(self, cfg: LeftBehind):  # noqa: F821
         super().__init__(cfg["emb_dim"], cfg.get("ratio", 2) * cfg["emb_dim"])
 
 
@@ -165,7 +165,7 @@ class SplineLayer(nn.Module):
 
 class Kan(nn.Sequential):
     def __init__(self, sizes):
-        super().__init__(*map(SplineLayer, sizes, sizes[1:]))
+        super().__init__(*map(SplineLayer, sizes[:-1], sizes[1:], strict=True))
 
 
 class Experts(nn.Module):

@@ -54,7 +54,7 @@ def fit(recipe, ckpt_path=None, **arguments):
 
 
 def have_same_weights(first, second):
-    return all(map(torch.equal, first.parameters(), second.parameters()))
+    return all(map(torch.equal, first.parameters(), second.parameters(), strict=True))
 
 
 def as_saved_by_0_5(path):

@@ -73,7 +73,7 @@ class Plain(Activation):
     nonlinear_gate: ClassVar[bool] = False  # gated, and linear in neither input; options can make it ungated
     module_class: ClassVar[type[nn.Module] | None] = None  # the user's class, if a module class is wrapped
     # Cache of `for_options`; None in the cached subclasses.
-    by_options: ClassVar[dict[str, type["Plain"]] | None] = None
+    by_options: ClassVar[dict[str, type[Plain]] | None] = None
 
     def compute(self, *inputs: Tensor) -> Tensor:
         """Maps an input (..., F), or a gate and a value of that shape, to an output (..., F)."""
@@ -84,7 +84,7 @@ class Plain(Activation):
         return output.reshape(inputs[0].shape) if output.numel() == inputs[0].numel() else output
 
     @classmethod
-    def for_options(cls, options: Mapping[str, Any]) -> type["Plain"]:
+    def for_options(cls, options: Mapping[str, Any]) -> type[Plain]:
         """Returns a subclass with the layout and behaviour detected for these options.
 
         Raises ValueError if the options change whether the activation is gated, unless it is a `nonlinear_gate`.
@@ -339,7 +339,7 @@ def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
     cls.in_place = False  # otherwise `compute` would clone its inputs and hide in-place writes
     copies = [tensor.clone() for tensor in inputs]
     before = compute(copies)
-    cls.in_place = not all(map(torch.equal, copies, inputs))
+    cls.in_place = not all(map(torch.equal, copies, inputs, strict=True))
 
     x[:, 5] += 3  # makes this feature the largest in each row
     n_changed = (compute(inputs) != before).sum()

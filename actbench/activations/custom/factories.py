@@ -36,7 +36,10 @@ def class_of(factory: Callable[..., nn.Module], name: str) -> type[nn.Module]:
     def forward(self: Any, x: Tensor) -> Any:
         return self.built(x)
 
-    functools.update_wrapper(__init__, factory, assigned=("__annotations__",), updated=())
+    functools.update_wrapper(__init__, factory, assigned=(), updated=())
+    __init__.__annotations__ = {
+        each.name: each.annotation for each in parameters_of(factory) if each.annotation is not each.empty
+    }
     itself = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     keywords = [each.replace(kind=inspect.Parameter.KEYWORD_ONLY) for each in parameters_of(factory)]
     __init__.__signature__ = inspect.Signature([itself, *keywords])  # type: ignore[attr-defined]

@@ -213,7 +213,7 @@ def changes_buffers(activation: Activation, width: int) -> bool:
     before = [buffer.clone() for buffer in activation.buffers()]
     with seeded():
         activation(*example_inputs(activation, width))
-    return not all(map(torch.equal, before, activation.buffers()))
+    return not all(map(torch.equal, before, activation.buffers(), strict=False))
 
 
 def unsaved_state(activation: Activation, width: int) -> list[str]:

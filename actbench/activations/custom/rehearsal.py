@@ -3,8 +3,6 @@
 The copy is written to a temporary folder and executed there, which simulates an evaluation on another machine.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

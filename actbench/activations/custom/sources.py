@@ -154,7 +154,7 @@ def _single_file(code: bytes, attribute: str) -> Sources:
 def _installed_code(cls: type[Activation]) -> bytes | None:
     try:
         return Path(inspect.getfile(cls)).read_bytes()
-    except (OSError, TypeError):  # typed into an interactive session, or written in C
+    except OSError, TypeError:  # typed into an interactive session, or written in C
         return None
 
 
@@ -175,7 +175,7 @@ def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
     with watching_reads() as read:
         try:
             execution = execute(file)
-        except (Exception, SystemExit):  # e.g. the file registers something that can be registered only once
+        except Exception, SystemExit:  # e.g. the file registers something that can be registered only once
             execution = loaded(file)
         cls = activation_in(execution.values, name.rpartition(":")[2], str(file))
         changed = _try_out(cls, options)

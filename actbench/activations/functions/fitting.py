@@ -177,7 +177,7 @@ def _as_version(version: Version, form: Form, n: int, x: Array, a: Array, b: Arr
         return a, b
     if form == "odd sum":
         return C_OFFSET * a, C_OFFSET * np.r_[0.0, b]
-    factor = max(1.0, C_OFFSET / max(_denominator("N", b, x).min(), 1e-6))
+    factor = max(1.0, C_OFFSET / max(float(_denominator("N", b, x).min()), 1e-6))
     return factor * a, np.r_[factor - C_OFFSET, factor * b]
 
 
@@ -239,7 +239,7 @@ def _minimax_fit(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Ar
     p_basis = _powers("sum", len(a) - 1, x)
     q_basis = _powers(form, len(b), x)
     constraints, floors = _constraints(form, len(b), x)
-    unit = 1 / max(1.0, np.abs(b).max(initial=0.0))
+    unit = 1 / max(1.0, float(np.abs(b).max(initial=0.0)))
     q = q_basis @ np.r_[1.0, b] * unit
     largest = np.abs(y - unit * p_basis @ a / q).max()
     # The programme's variables are P's coefficients, then Q's, and last -w, which is minimised.

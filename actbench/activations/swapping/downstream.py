@@ -100,7 +100,7 @@ class _Probe(TorchFunctionMode):
         self.given = torch.empty(0)
         self.operands: list[Tensor] = []
 
-    def observe(self, slot: Slot, run: Callable[[], object]) -> "_Probe":
+    def observe(self, slot: Slot, run: Callable[[], object]) -> _Probe:
         old = slot.get()
         slot.set(AsModule(self._give))
         try:

@@ -5,6 +5,7 @@ A *slot* is a module attribute that holds an activation. Inputs are recorded as 
 
 import contextlib
 import inspect
+from annotationlib import Format
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -127,7 +128,7 @@ def call(model: nn.Module, sample: Any) -> Any:
 
 def _is_one_argument(model: nn.Module, sample: Mapping[str, Any]) -> bool:
     """Whether the model takes the dict as a single argument, like a SentenceTransformer, rather than as keywords."""
-    parameters = inspect.signature(model.forward).parameters
+    parameters = inspect.signature(model.forward, annotation_format=Format.FORWARDREF).parameters
     named = [each for each in parameters.values() if each.kind is each.POSITIONAL_OR_KEYWORD]
     required = [each for each in named if each.default is each.empty]
     return len(required) == 1 and parameters.keys().isdisjoint(sample)

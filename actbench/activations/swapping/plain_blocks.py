@@ -111,7 +111,7 @@ def _layers(slot: Slot) -> list[nn.Module]:
     layers = [part for part in block.children() if matrix_of(part)]
     others = [part for part in block.children() if part not in layers and part is not slot.get()]
     # `p` is nn.Dropout's probability.
-    has_other_parts = any(list(part.parameters()) or getattr(part, "p", 0) for part in others)
+    has_other_parts = any(list(part.parameters()) or bool(getattr(part, "p", 0)) for part in others)
     has_simple_layers = all(dict(layer.named_parameters()).keys() - {"bias"} == {"weight"} for layer in layers)
     if name and layers and has_simple_layers and not has_other_parts and not list(block.parameters(recurse=False)):
         with contextlib.suppress(Exception):  # it may need more arguments

@@ -24,7 +24,7 @@ class Host:
     def __init__(self, model: nn.Module):
         self.model = weakref.ref(model)
 
-    def __deepcopy__(self, copies: dict[int, Any]) -> "Host":
+    def __deepcopy__(self, copies: dict[int, Any]) -> Host:
         copied_model = copies.get(id(self.model()))
         return self if copied_model is None else Host(copied_model)
 

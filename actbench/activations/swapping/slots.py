@@ -78,7 +78,7 @@ class Slot:
         """Whether the slot is in a module that peft has wrapped and bypasses, calling an adapter's copy instead."""
         return "original_module" in self.name.split(".")
 
-    def is_inside(self, others: Iterable["Slot"]) -> bool:
+    def is_inside(self, others: Iterable[Slot]) -> bool:
         """Whether the slot is nested in one of `others`, like the nn.ReLU inside a squared-ReLU module."""
         return any(self.name.startswith(f"{other.name}.") for other in others)
 

@@ -113,7 +113,7 @@ class Swap:
         lines = [
             f"{self.activation} replaced {len(self.replaced)} of {len(self.replaced) + len(self.kept)} activations:"
         ]
-        lines += ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+        lines += ["  " + "  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in rows]
         if self.takes_value:
             lines.append("The fit and the error assume value = 1. Only the outputs show the full change.")
         if self.kept:

@@ -11,8 +11,8 @@ from collections.abc import Collection
 from actbench.activations import get
 from actbench.activations.arguments import PER_LAYER, is_block, open_indices, with_required_index
 from actbench.activations.constructor import suitable_width
-from actbench.config.model import BertSection, GptSection
-from actbench.config.placement import Spec, placement, with_layer_specs
+from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
+from actbench.config.placement import placement, with_layer_specs
 
 WIDTH = 16  # the width at which the layers' activations are compared
 
@@ -23,7 +23,7 @@ def with_layer_indices(model: BertSection | GptSection, trained: Collection[str]
     Activations listed in `trained` keep the argument's default, if it has one.
     """
 
-    def numbered(spec: Spec) -> Spec:
+    def numbered[Spec: (ActivationSpec, ActivationOverride)](spec: Spec) -> Spec:
         cls: type = get(spec.name)
         options = with_required_index(cls, spec.__pydantic_extra__ or {})
         for key in unset_indices(model, spec.name):

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 from pydantic import BaseModel, ValidationError
@@ -24,13 +24,11 @@ from actbench.config.section import Section
 from actbench.config.shipped import find_file
 from actbench.errors import BadInput, Problem
 
-S = TypeVar("S", bound=BaseModel)
-
 # If an override changes one of these keys, the mapping's other keys no longer apply and are dropped.
 KIND_KEYS = ("name", "source", "family")
 
 
-def load(path: Path, model: type[S], overrides: Sequence[str] = ()) -> S:
+def load[S: BaseModel](path: Path, model: type[S], overrides: Sequence[str] = ()) -> S:
     """Reads `path` with its `extends` chain, applies `overrides` ("a.b=c"), validates against `model`.
 
     Raises BadInput listing every problem, each with file, line, dotted key and the nearest valid key.
@@ -122,7 +120,7 @@ def read_recorded(data: dict[str, Any], where: str) -> Recipe:
     return recipe.model_copy(update={"name": data["name"]})
 
 
-def read_recorded_settings(data: Any, section: type[S], where: str) -> S:
+def read_recorded_settings[S: BaseModel](data: Any, section: type[S], where: str) -> S:
     """Reads a run's recorded settings as `section`. Raises BadInput if this version cannot read them."""
     try:
         return section.model_validate(data)
@@ -244,7 +242,7 @@ def _are_spellings(first: Any, second: Any) -> bool:
     return folded(first) == folded(second) and plain_name(first) == plain_name(second)  # `plain_name` imports torch
 
 
-def validate(source: Source, model: type[S]) -> S:
+def validate[S: BaseModel](source: Source, model: type[S]) -> S:
     """Validates the source as `model`, accepting numbers for strings. Raises BadInput listing every problem."""
     try:
         return model.model_validate(source.data)

@@ -6,8 +6,6 @@ streamed in blocks, so a long document is never fully in memory. A document's ra
 its text, that decides whether it is held out (see split.py).
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math
@@ -301,7 +299,7 @@ class Shard:
         return self
 
 
-def _documents(read: Callable[[int], AnyStr], lengths: np.ndarray) -> Iterator[Iterator[AnyStr]]:
+def _documents[AnyStr: (bytes, str)](read: Callable[[int], AnyStr], lengths: np.ndarray) -> Iterator[Iterator[AnyStr]]:
     """Yields a file's documents as blocks. Blocks that are not read before the next document are skipped."""
     for length in lengths.tolist():
         blocks = (read(min(BLOCK, length - start)) for start in range(0, length, BLOCK))

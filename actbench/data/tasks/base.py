@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import astuple, dataclass
 from itertools import product
 from pathlib import Path
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 import numpy as np
 
@@ -75,8 +75,6 @@ class Question:
 
 
 AnyExample = Example | Question
-E = TypeVar("E", Example, Question)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -105,7 +103,7 @@ class Task:
 
 
 @dataclass(frozen=True)
-class TaskData(Generic[E]):
+class TaskData[E: (Example, Question)]:
     """A task with its examples. `evaluation` has one or more named sets (MNLI has two).
 
     `facts` is JSON metadata for a run's manifest: the source of the examples, their number and hash per split, and
@@ -118,7 +116,7 @@ class TaskData(Generic[E]):
     facts: dict[str, Any]
 
 
-def task_data(
+def task_data[E: (Example, Question)](
     task: Task, splits: dict[str, list[E]], official: Mapping[str, int], facts: dict[str, Any], tolerance: float = 0
 ) -> TaskData[E]:
     """Builds the TaskData, and adds each split's size and hash to the metadata `facts`.
@@ -184,7 +182,7 @@ def _sha256(files: Iterable[Path]) -> str:
     return total.hexdigest()
 
 
-def sample(examples: Sequence[T], n: int, seed: int) -> list[T]:
+def sample[T](examples: Sequence[T], n: int, seed: int) -> list[T]:
     """Samples `n` examples without stratification. Selects the same examples as RAFT's code (UKPLab/2022-RAFT).
 
     The subset depends only on `seed` and the number of examples, so runs with different models or activations get the
@@ -193,6 +191,6 @@ def sample(examples: Sequence[T], n: int, seed: int) -> list[T]:
     return random.Random(seed).sample(examples, n)
 
 
-def shuffled(examples: Sequence[T], seed: int) -> list[T]:
+def shuffled[T](examples: Sequence[T], seed: int) -> list[T]:
     """Returns the examples in the order of `datasets.Dataset.shuffle(seed)`, which RAFT's code uses to split."""
-    return [examples[i] for i in np.random.default_rng(seed).permutation(len(examples))]
+    return [examples[i] for i in np.random.default_rng(seed).permutation(len(examples)).tolist()]

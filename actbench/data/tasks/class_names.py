@@ -6,7 +6,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from actbench.data.file_formats import Row
-from actbench.data.tasks.base import T
 
 
 def stored_class_names(file: Path) -> dict[str, list[str]]:
@@ -26,7 +25,7 @@ def stored_class_names(file: Path) -> dict[str, list[str]]:
     return {column.lower(): feature["names"] for column, feature in features.items() if "names" in feature}
 
 
-def with_class_names(parse: Callable[[Row], T], class_names: dict[str, list[str]]) -> Callable[[Row], T]:
+def with_class_names[T](parse: Callable[[Row], T], class_names: dict[str, list[str]]) -> Callable[[Row], T]:
     """Wraps `parse` so that it gets class names instead of indices. An index without a name, such as -1, is kept."""
 
     def parse_with_names(row: Row) -> T:

@@ -19,7 +19,7 @@ import torch
 from tokenizers import Tokenizer, processors
 
 from actbench.data.keys import keyed_generator
-from actbench.data.tasks.base import Answer, Example, Question, T
+from actbench.data.tasks.base import Answer, Example, Question
 from actbench.data.tokens.batches import Batch
 from actbench.data.tokens.tokenizer import (
     ROBERTA_SPECIALS,
@@ -290,7 +290,7 @@ def evaluation_order(encoded: EncodedExamples) -> np.ndarray:
     return np.argsort(-encoded.lengths, kind="stable")
 
 
-def in_original_order(outputs: Sequence[T], order: np.ndarray) -> list[T]:
+def in_original_order[T](outputs: Sequence[T], order: np.ndarray) -> list[T]:
     """Returns the outputs in the examples' original order, given that outputs[k] belongs to example order[k]."""
     return [outputs[k] for k in np.argsort(order)]
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from actbench.data.file_formats import Row, UnknownLabel, find_columns, parse_rows, text_of
 from actbench.data.hub import download
-from actbench.data.tasks.base import Example, T, Task, TaskData, digest, example_of, file_facts, split_files, task_data
+from actbench.data.tasks.base import Example, Task, TaskData, digest, example_of, file_facts, split_files, task_data
 from actbench.data.tasks.class_names import stored_class_names, with_class_names
 from actbench.data.tasks.labels import parse_number
 from actbench.errors import BadInput, Problem, nearest, rewriting_problems
@@ -221,7 +221,7 @@ def check_one_folder_each(names: Sequence[str], data: Path) -> None:
         raise BadInput(Problem(f"holds the files of one task, but {len(names)} were requested", str(data), hint=hint))
 
 
-def _read(
+def _read[T](
     name: str, files: Sequence[Path], parse: Callable[[Row], T], tolerance: float = 0
 ) -> tuple[list[T], dict[str, Any]]:
     """Parses the files' rows, and returns the results with the files' metadata."""

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from actbench.data.held_out import HeldOutRows, row_hash
-from actbench.data.tasks.base import HELD_OUT_EVERY, AnyExample, E, TaskData, digest, shuffled
+from actbench.data.tasks.base import HELD_OUT_EVERY, AnyExample, Example, Question, TaskData, digest, shuffled
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
 
@@ -23,7 +23,7 @@ TRAINED_ROWS = "trained_rows.bin"  # the hashes of a fine-tuned run's training r
 HASH = "S16"
 
 
-def without_overlap(data: TaskData[E]) -> TaskData[E]:
+def without_overlap[E: (Example, Question)](data: TaskData[E]) -> TaskData[E]:
     """Returns the task without the training rows that also occur in an evaluation set; `data` itself if none do.
 
     If every training row is also an evaluation row, as when both files are the same, a fifth of the rows is held out
@@ -60,7 +60,7 @@ def count_trained(examples: Sequence[AnyExample], trained_rows: Path) -> int:
     return int(np.isin(row_hashes(examples), np.fromfile(trained_rows, dtype=HASH)).sum())
 
 
-def _without(examples: Sequence[E], others: Sequence[E]) -> list[E]:
+def _without[E: (Example, Question)](examples: Sequence[E], others: Sequence[E]) -> list[E]:
     """Returns the examples whose texts do not occur in `others`. Labels are ignored."""
     excluded = HeldOutRows(example.texts for example in others)
     return [example for example in examples if example.texts not in excluded]
@@ -72,7 +72,7 @@ def _is_complete(data: TaskData[Any]) -> bool:
     return bool(abs(len(data.train) - official) <= COMPLETE * official)
 
 
-def _with_splits(data: TaskData[E], splits: Mapping[str, Sequence[E]]) -> TaskData[E]:
+def _with_splits[E: (Example, Question)](data: TaskData[E], splits: Mapping[str, Sequence[E]]) -> TaskData[E]:
     """Replaces some splits with subsets of their rows. The splits' hashes change, so runs on them get new names."""
     facts = copy.deepcopy(data.facts)
     for split, examples in splits.items():

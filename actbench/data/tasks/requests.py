@@ -272,7 +272,7 @@ def _settings(config: dict[str, Any]) -> dict[str, Any]:
 def _count(settings: dict[str, Any], name: str, folder: Path) -> int:
     try:
         return int(settings.get(name) or 0)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise BadInput(Problem(f"{name} is not an integer", str(folder / "config.json"))) from None
 
 

@@ -5,8 +5,6 @@ a magic number, a version, the number of ids, and zeros (karpathy/llm.c, dev/dat
 are supported too, as are OLMo's files, which are named .npy but hold raw ids.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import struct

@@ -10,7 +10,7 @@ I inputs and O outputs of a linear layer.
 import copy
 from collections.abc import Callable, Iterator
 from itertools import pairwise
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -25,7 +25,6 @@ from actbench.nn.moe.router import Router
 from actbench.nn.padding import ROWS
 from actbench.nn.recompute import activate
 
-Function = TypeVar("Function", bound=Callable[..., Any])
 ALIGNMENT = 16  # torch's grouped matmul needs each row's size in bytes to be a multiple of this
 MIN_CAPABILITY = (8, 0)  # it also needs this compute capability: an A100, an RTX 30 or newer
 
@@ -96,7 +95,7 @@ def _sorted(experts: Tensor, n_experts: int) -> tuple[Tensor, Tensor, Tensor]:
     return order, places, ends
 
 
-def _uncompiled(function: Function) -> Function:
+def _uncompiled[Function: Callable[..., Any]](function: Function) -> Function:
     """Returns the function, excluded from the graph if it is being compiled.
 
     As a decorator, `torch.compiler.disable` would import the compiler into every command, which takes a second.

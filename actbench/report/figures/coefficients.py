@@ -66,7 +66,7 @@ def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
                 colour = palette[names.index(path.coefficient)]
                 band = path.extremes and (np.array(path.extremes[0]), np.array(path.extremes[1]))
                 lines.append(
-                    Line(path.coefficient, colour, np.array(path.steps), np.array(path.values), band, width=1.1)
+                    Line(path.coefficient, colour, np.array(path.steps, float), np.array(path.values), band, width=1.1)
                 )
             title = f"{variant}, {panel_title(slot).lower()}"
             band_label = CHANNELS if any(line.band for line in lines) else ""
@@ -137,6 +137,6 @@ def _over_sets(logged: Any, size: int) -> Array:
     A large parameter is logged as just these three statistics.
     """
     if isinstance(logged, Mapping):
-        return np.array([[logged["mean"]], [logged["min"]], [logged["max"]]])
+        return np.array([[logged["mean"]], [logged["min"]], [logged["max"]]], float)
     sets = np.reshape(logged, (-1, size))
     return np.array([sets.mean(0), sets.min(0), sets.max(0)])

@@ -3,8 +3,6 @@
 Figures are built from matplotlib's objects; nothing here or in the figures touches pyplot's global state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import math

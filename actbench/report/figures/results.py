@@ -57,7 +57,7 @@ class Dot(NamedTuple):
     text: str
 
     @classmethod
-    def of(cls, finding: Finding, label: str, digits: int, against: str | None = None) -> "Dot":
+    def of(cls, finding: Finding, label: str, digits: int, against: str | None = None) -> Dot:
         """Returns the dot of a finding, which must have a mean difference."""
         mean = finding.difference.mean
         assert mean is not None

@@ -194,7 +194,7 @@ def _panel(lifted: Sequence[_Column], columns: Sequence[_Column], room: int, wid
     for cells in zip(*([column.title, *column.cells] for column in (*lifted, *columns)), strict=True):
         names = ", ".join(filter(None, cells[: len(lifted)]))
         heading = wrap(names, width) if lifted else []
-        lines: list[Cells] = list(zip_longest(*map(wrap, cells[len(lifted) :], widths), fillvalue=""))
+        lines: list[Cells] = list(zip_longest(*map(wrap, cells[len(lifted) :], widths, strict=True), fillvalue=""))
         rows.append(Row(heading, list(filter(any, lines)) if lifted else lines))
     return Panel(widths, [column.numeric for column in columns], rows[0], rows[1:])
 

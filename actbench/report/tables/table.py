@@ -1,7 +1,5 @@
 """Tables that are defined once and rendered for the terminal, HTML, Markdown, LaTeX, CSV and JSON."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

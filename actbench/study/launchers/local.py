@@ -1,7 +1,5 @@
 """The local launcher: parallel processes that split the cores and get dedicated GPUs if there are enough."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence

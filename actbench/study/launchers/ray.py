@@ -1,7 +1,5 @@
 """Launches on an existing Ray cluster: each task is a Ray task in a fresh process, retried when its node is lost."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

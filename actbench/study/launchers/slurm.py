@@ -4,8 +4,6 @@ submitit writes each job's task, log and result to `slurm/<job id>_...` in the s
 of these jobs are active, so a restarted study reattaches to them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -29,7 +29,7 @@ class Job:
     interpolate_grid: bool = False
     extrapolate_grid: bool = False
 
-    def for_several_pairs(self) -> "Job":
+    def for_several_pairs(self) -> Job:
         """Adapts the job to a study with several pre-training seeds, and thus several pairs of runs to compare.
 
         Unless `draws` is set, each pair is fine-tuned on its own random subsets of the training examples. Raises
@@ -57,7 +57,7 @@ class Draft:
     places: tuple[tuple[str, str], ...]
     points: list[Source]
 
-    def with_key(self, key: str, value: object, place: str) -> "Draft":
+    def with_key(self, key: str, value: object, place: str) -> Draft:
         """Returns the draft with `value` merged into `key` in each recipe. `place` locates the value in errors."""
         change = override_source(key, value, place)
         return replace(self, points=[merge(point, change) for point in self.points])

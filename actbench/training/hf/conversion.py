@@ -141,15 +141,9 @@ def _model_section(config: Any, kind: str) -> dict[str, Any]:
     else:
         model |= {"family": "gpt", "layout": "gpt2", "tie_embeddings": config.tie_word_embeddings}
         if kind != "gpt2":
-            theta = _rope_parameters(config)["rope_theta"]
+            theta = config.rope_parameters["rope_theta"]
             model |= {"layout": "llama", "n_kv_heads": config.num_key_value_heads, "rope_theta": theta}
     return model
-
-
-def _rope_parameters(config: Any) -> dict[str, Any]:
-    """Returns the RoPE settings in the format of transformers 5. Version 4 splits them over two keys."""
-    rope = getattr(config, "rope_scaling", None) or getattr(config, "rope_parameters", None) or {}
-    return {"rope_type": rope.get("type", "default"), "rope_theta": getattr(config, "rope_theta", None), **rope}
 
 
 def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterator[tuple[str, str]]:
@@ -176,7 +170,7 @@ def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterato
     if kind == "roberta" and config.pad_token_id is None:
         yield "pad_token_id", "null, and the positions are counted from it"
     if keys is _LLAMA:
-        if (rope := _rope_parameters(config)["rope_type"]) != "default":
+        if (rope := config.rope_parameters["rope_type"]) != "default":
             key = "rope_scaling" if "rope_scaling" in settings else "rope_parameters"
             yield key, f"{rope!r} is not supported, only unscaled rotary positions"
         if config.head_dim not in (None, config.hidden_size // config.num_attention_heads):

@@ -254,7 +254,7 @@ def _trains_alike(activation: Activation, program: torch.export.ExportedProgram,
 
     original = _Compute(deepcopy(activation)).train()
     expected, got = after_step(original), after_step(program.module())
-    keeps_buffers = all(map(torch.equal, original.buffers(), activation.buffers()))
+    keeps_buffers = all(map(torch.equal, original.buffers(), activation.buffers(), strict=True))
     pairs = zip(expected, got, strict=True)
     return keeps_buffers and all(torch.allclose(a, b, rtol=1e-3, atol=1e-3, equal_nan=True) for a, b in pairs)
 

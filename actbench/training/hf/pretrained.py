@@ -307,7 +307,6 @@ class Checkpoint:
                 skeleton = build(config)
         except Exception as error:  # the library's or torch's, for settings that do not fit together
             raise BadInput(Problem(first_line(error), f"{self.reference}/config.json")) from None
-        skeleton.tie_weights()  # transformers 5.0 does not tie weights on the meta device
         return skeleton
 
     def _read(self, expected: Collection[str], prefix: str) -> Weights:

@@ -14,7 +14,7 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 import torch.distributed as dist
@@ -33,7 +33,6 @@ from actbench.nn.build import activation_parameters, activation_slots
 from actbench.store.cuda import has_cuda
 from actbench.training.runtime.hardware import Hardware
 
-T = TypeVar("T")
 ARRIVAL = timedelta(minutes=2)  # how long to wait for the other processes, which may still be compiling
 
 
@@ -50,7 +49,7 @@ class World:
         """Whether this is the process that writes and prints."""
         return self.rank == 0
 
-    def all_gather(self, value: T) -> list[T]:
+    def all_gather[T](self, value: T) -> list[T]:
         """The `value` of each process, by rank. Every process must call it."""
         values = [value] * self.size
         if self.size > 1:
@@ -66,7 +65,7 @@ class World:
             return False
         return True
 
-    def on_rank_zero(self, work: Callable[[], T]) -> T:
+    def on_rank_zero[T](self, work: Callable[[], T]) -> T:
         """Calls `work` in the first process alone and returns its result in all.
 
         If `work` raises, the other processes exit silently with the same exit code.

@@ -83,7 +83,7 @@ class Hardware:
         """JSON data for the run's record, without the values in LEFT_OUT."""
         return cast(HardwareRecord, {key: value for key, value in asdict(self).items() if LEFT_OUT.get(key) != value})
 
-    def in_precision_of(self, earlier: HardwareRecord | None) -> "Hardware":
+    def in_precision_of(self, earlier: HardwareRecord | None) -> Hardware:
         """Returns these settings with the precision of an earlier run, if that run used the same kind of device."""
         if earlier is None or earlier["device"] != self.device or earlier["precision"] == self.precision:
             return self

@@ -136,7 +136,7 @@ def _read(file: Path, trust_code: bool) -> Saved:
             check_no_custom_code(written, where, "--trust-code")
         step = int(checkpoint["global_step"])
         weights = _weights_of_model(checkpoint["state_dict"])
-    except (LookupError, TypeError, ValueError, AttributeError):
+    except LookupError, TypeError, ValueError, AttributeError:
         hint = "for a model of transformers, use save_pretrained and then actbench runs import-hf"
         raise BadInput(Problem("is not a Trainer's checkpoint of a PretrainingModule", where, hint=hint)) from None
     if step < 1:

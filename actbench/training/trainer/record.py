@@ -2,10 +2,9 @@
 
 import json
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, TypedDict
 
 from tokenizers import Tokenizer
-from typing_extensions import TypedDict
 
 from actbench.config import Recipe
 from actbench.config.placement import placement, short_name

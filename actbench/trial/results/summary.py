@@ -1,7 +1,5 @@
 """The summary of a trial: its results, tables and advice, for a terminal, a notebook or a script."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -54,7 +54,7 @@ def measure_units(results: Sequence[Result], folder: Path) -> dict[str, Units]:
             with muted():
                 plans = [plan_analysis(run, "units", None, folder / FOLDER, sequences) for run in runs]
                 analyses = list(evaluate(plans))
-        except (BadInput, RunFailed):  # a custom block, or no validation data; the verdict does not need this
+        except BadInput, RunFailed:  # a custom block, or no validation data; the verdict does not need this
             continue
         values = [values_of(analysis) for analysis in analyses]
         slots = [slot for analysis in analyses for slot in analysis.read(FINDINGS, UnitsFindings)["slots"].values()]

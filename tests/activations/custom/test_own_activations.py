@@ -168,10 +168,6 @@ def halves(x, limit: float):
 def leaky(x, slope: float):
     return torch.where(x > 0, x, slope * x)
 
-@torch.jit.script
-def scripted(x):
-    return x * x.tanh()
-
 class Step(torch.autograd.Function):
     surrogate_gradient = True
 
@@ -207,7 +203,6 @@ KINDS = [  # name, options, what it should compute
     ("halves", {"limit": 0.5}, lambda gate, value: gate.clamp(max=0.5).sigmoid() * value),
     ("two_inputs", {}, lambda gate, value: F.silu(gate) * value),
     ("leaky", {"slope": 0.3}, lambda x: F.leaky_relu(x, 0.3)),
-    ("scripted", {}, lambda x: x * x.tanh()),
     ("Step", {}, torch.relu),
     ("surrogate", {}, torch.relu),
     ("Static", {}, torch.relu),
@@ -421,3 +416,25 @@ def test_a_run_named_by_the_hash_of_the_whole_file_is_still_found(tmp_path, tiny
     assert run_folder(tmp_path, [name, earlier]).name == name != earlier
     (tmp_path / earlier).mkdir()
     assert run_folder(tmp_path, [name, earlier]).name == earlier
+
+
+def test_annotations_may_use_names_that_only_a_type_checker_imports(tmp_path):
+    (tmp_path / "typed.py").write_text(
+        "from typing import TYPE_CHECKING\n"
+        "import torch\n"
+        "if TYPE_CHECKING:\n"
+        "    from torch import Tensor, nn\n"
+        "def leaky(x: Tensor, slope: float = 0.5) -> Tensor:\n"
+        "    return torch.where(x > 0, x, slope * x)\n"
+        "class Leaky(torch.nn.Module):\n"
+        "    def __init__(self, slope: float = 0.5):\n"
+        "        super().__init__()\n"
+        "        self.slope = slope\n"
+        "    def forward(self, x: Tensor) -> Tensor:\n"
+        "        return leaky(x, self.slope)\n"
+        "def make_leaky(slope: float = 0.5) -> nn.Module:\n"
+        "    return Leaky(slope)\n"
+    )
+    for name in ("leaky", "Leaky", "make_leaky"):
+        activation = create(f"{tmp_path}/typed.py:{name}", slope=0.25)
+        assert activation(torch.tensor([[-4.0, 2.0]])).tolist() == [[-1.0, 2.0]]

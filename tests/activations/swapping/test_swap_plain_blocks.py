@@ -44,7 +44,7 @@ def test_a_gated_model_is_trained_saved_loaded_and_generates_with_plain_blocks(k
     before = [parameter.clone() for parameter in block.parameters()]
     model(IDS, labels=IDS).loss.backward()
     optimizer.step()
-    assert not any(map(torch.equal, before, block.parameters()))
+    assert not any(map(torch.equal, before, block.parameters(), strict=True))
 
     model.save_pretrained(tmp_path)
     loaded = actbench.restore(AutoModelForCausalLM.from_pretrained(tmp_path), tmp_path)
