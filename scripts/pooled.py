@@ -367,7 +367,7 @@ be wider.
 plateau](../results/raft-details.md#berts-that-stall-on-a-loss-plateau), and a few others. The column `not_pooled` \
 gives the reason.
 - **Some runs are not in the file:** runs that only tuned a learning rate or chose a recipe, the experiments on \
-[attention](../attention.md) and on [unequal token budgets](../try.md#the-equivalent-in-training-tokens), and the \
+[attention](../attention.md) and on [unequal token budgets](../try.md#token-efficiency), and the \
 fine-tuning runs of a single pair of stalled BERTs.
 - For three small studies, we kept only [the results](../results/record/without-runs.csv), and not the individual runs.
 

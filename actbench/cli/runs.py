@@ -233,7 +233,7 @@ def export(
     if parents:
         chosen = archive.with_parents(chosen)
     studies: dict[str, Path | bytes] = {}
-    if any(any(each.folder.parent.glob(f"*/{archive.STUDY_RECORD}")) for each in chosen[:1]):
+    if chosen and any(chosen[0].folder.parent.glob(f"*/{archive.STUDY_RECORD}")):
         from actbench.study.export import studies_of
 
         studies, in_part = studies_of(chosen)
@@ -291,13 +291,15 @@ def import_(
         log.info(f"runs imported: {len(facts['imported'])}")
     elif facts["imported"]:
         print("\n".join(facts["imported"]), flush=True)
-    for name in (studies or facts["with_code"]) if facts["with_code"] else ():
-        log.info(f"{name} contains Python code: read its activation-*, then allow it with: actbench runs trust {name}")
+    if facts["with_code"]:
+        for name in studies or facts["with_code"]:
+            remedy = f"read its activation-*, then allow it with: actbench runs trust {name}"
+            log.info(f"{name} contains Python code: {remedy}")
     for name in facts["studies"]:
         if name in studies:
             log.info(f"for the study's tables: actbench study report {name}")
         else:
-            log.info(f"{runs / name} stays as it is; for the archive's study, import into another folder with --runs")
+            log.info(f"{runs / name} exists and was kept; to import the archive's study, give --runs another folder")
 
 
 @app.command()

@@ -1,6 +1,6 @@
 """One Transformer block, shared by BERT and GPT.
 
-Shapes: B batch, T time, N rows of a batch without its padding, M selected positions, D model width, F FFN width.
+Shapes: B batch, T time, N non-padding tokens in a batch, M selected positions, D model width, F FFN width.
 """
 
 from typing import Any
@@ -44,7 +44,7 @@ class FeedForward(nn.Module):
 class Block(nn.Module):
     """Attention and feed-forward, each with a residual path and a norm.
 
-    pre: x + f(norm(x)). post: norm(x + f(x)). deepnet: norm(x * (2N)^(1/4) + f(x)) for N layers
+    pre: x + f(norm(x)). post: norm(x + f(x)). deepnet: norm(x * (2L)^(1/4) + f(x)) for L layers
     (DeepNet's encoder, Wang et al. 2022, arXiv 2203.00555).
     """
 

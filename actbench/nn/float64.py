@@ -3,11 +3,11 @@
 from torch import Tensor
 
 
-def where_float64_exists(x: Tensor) -> Tensor:
+def to_float64_device(x: Tensor) -> Tensor:
     """Moves the tensor to a device that supports float64: the CPU, unless it is on CUDA. Apple's GPU has no float64."""
     return x if x.is_cuda else x.cpu()
 
 
 def to_float64(x: Tensor) -> Tensor:
     """Converts the tensor to float64, on the CPU unless it is on CUDA."""
-    return where_float64_exists(x).double()
+    return to_float64_device(x).double()

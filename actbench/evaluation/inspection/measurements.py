@@ -32,7 +32,7 @@ from actbench.evaluation.text import Text
 from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
-from actbench.nn.float64 import to_float64, where_float64_exists
+from actbench.nn.float64 import to_float64, to_float64_device
 from actbench.nn.gpt import Gpt
 from actbench.store import FINDINGS, Run
 from actbench.store.findings import (
@@ -219,17 +219,17 @@ class _Statistics:
         self.hook = activation.register_forward_hook(self._forward)
 
     def _forward(self, module: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> None:
-        outputs = where_float64_exists(output.detach()).float().flatten(0, -2)  # (R, F)
+        outputs = to_float64_device(output.detach()).float().flatten(0, -2)  # (R, F)
         self.rows += len(outputs)
         self.has_output = (outputs != 0).any(0) | self.has_output
         self.squares = outputs.double().square().sum(0) + self.squares
-        self.inputs = self.inputs + _sums(where_float64_exists(inputs[0].detach()).float())
+        self.inputs = self.inputs + _sums(to_float64_device(inputs[0].detach()).float())
         self.outputs = self.outputs + _sums(outputs)
         for x in inputs:
             x.register_hook(self._backward)
 
     def _backward(self, gradient: Tensor) -> None:
-        self.has_gradient = where_float64_exists((gradient != 0).flatten(0, -2).any(0)) | self.has_gradient
+        self.has_gradient = to_float64_device((gradient != 0).flatten(0, -2).any(0)) | self.has_gradient
 
 
 def _sums(x: Tensor) -> Tensor:

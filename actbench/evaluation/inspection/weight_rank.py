@@ -12,7 +12,7 @@ from torch.distributed.tensor import DTensor
 
 from actbench.nn.bert import Bert
 from actbench.nn.custom_block import CustomBlock
-from actbench.nn.float64 import where_float64_exists
+from actbench.nn.float64 import to_float64_device
 from actbench.nn.gpt import Gpt
 from actbench.store.schema import Ranks
 
@@ -55,7 +55,7 @@ def matrix_ranks(weight: Tensor) -> dict[str, float]:
     """
     if isinstance(weight, DTensor):  # sharded: every process takes part in gathering it
         weight = weight.full_tensor()
-    values = torch.linalg.svdvals(where_float64_exists(weight.detach()).float()).double()
+    values = torch.linalg.svdvals(to_float64_device(weight.detach()).float()).double()
     tiny = torch.finfo(torch.float64).tiny
     K, largest = values.shape[-1], values[..., :1]
     entropy = torch.special.entr(values / values.sum(-1, keepdim=True).clamp_min(tiny)).sum(-1)

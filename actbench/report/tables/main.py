@@ -79,9 +79,11 @@ def _means_over_tasks(comparison_set: ComparisonSet, model: Cohort) -> dict[Suit
     for suite in comparison_set.suites:
         if suite.model_hash == model.model_hash and suite.quantity == "score":
             tested = suite if len(suite.tasks) > 1 else suite.parts[suite.tasks[0]]
-            usual = [each for each in comparison_set.with_derived if each.cohort is tested and not each.stated]
-            if usual:
-                by_suite[suite] = {each.variant.label: each for each in usual}
+            against_baseline = [
+                each for each in comparison_set.with_derived if each.cohort is tested and not each.stated
+            ]
+            if against_baseline:
+                by_suite[suite] = {each.variant.label: each for each in against_baseline}
     return by_suite
 
 
@@ -123,13 +125,15 @@ def _columns(
     yield "tuned LR" if has_tuned_lr else "LR", [f"{record['lr']:.3g}" for record in records]
     if len({run.speed_conditions for each in comparisons for run in each.variant.runs.values()}) == 1:
         milliseconds = [1000 * record["seconds_per_step"] for record in records]
-        yield "ms/step", list(map(fixed(max(0, 2 - math.floor(math.log10(min(milliseconds))))), milliseconds))
+        decimals = max(0, 2 - math.floor(math.log10(min(milliseconds))))  # three significant digits
+        yield "ms/step", list(map(fixed(decimals), milliseconds))
     for suite, by_label in on_tasks.items():
         scored = [by_label.get(record["activation"]) for record in records]
         show = fixed(_digits(list(by_label.values()), usual=1))
         means = _with_best([each.value.mean if each else None for each in scored], show, max)
         marks = [constant_mark(each.variant) if each else "" for each in scored]
-        yield _name(suite, on_tasks), [type(mean)(mean + mark) for mean, mark in zip(means, marks, strict=True)]
+        cells = [type(mean)(mean + mark) for mean, mark in zip(means, marks, strict=True)]  # a Bold cell stays Bold
+        yield _name(suite, on_tasks), cells
 
 
 def _digits(comparisons: Sequence[Comparison], usual: int) -> int:

@@ -1,8 +1,8 @@
 """Distributed training: connects the processes of one run, and replicates or shards the model across them.
 
 All processes run the same code, but only the first writes the run's folder. With DDP, each process has the whole model.
-With FSDP2, each process has a shard of every tensor. FSDP gathers a block's weights before the block runs, so an
-activation function sees all of a token's features. An activation's coefficients are never sharded.
+With FSDP2, each process has a shard of every tensor except the activations' coefficients. FSDP gathers a block's
+weights before the block runs, so an activation function sees all of a token's features.
 """
 
 import contextlib
@@ -156,7 +156,7 @@ def fabric_on(hardware: Hardware, strategy: Strategy | None = None) -> Fabric:
 
     The cluster environment is explicit, because Fabric would treat any process in a Slurm job as distributed.
     """
-    has_cuda()  # so that torch's optimisers do not try to start a GPU that does not work
+    has_cuda()  # for its side effect: torch then ignores a GPU that does not work, which its optimisers would start
     for name in ("lightning.fabric", "lightning.pytorch"):
         logging.getLogger(name).setLevel(logging.ERROR)
     warnings.filterwarnings("ignore", module="lightning")
