@@ -1,9 +1,7 @@
 """The `actbench` command. Each subcommand has its own file and imports heavy dependencies lazily."""
 
-import atexit
 import contextlib
 import errno
-import gc
 import os
 import re
 import sys
@@ -198,7 +196,6 @@ def main() -> None:
     keep_freed_memory()
     keep_threads_within_quota()
     let_threads_sleep()
-    atexit.register(gc.freeze)  # saves a second of garbage collection over torch's objects at exit
     group = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     try:
         with plain_output():

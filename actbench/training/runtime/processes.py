@@ -6,6 +6,7 @@ CUDA fails in a forked process. Importing this file does not import torch, so a 
 
 from __future__ import annotations
 
+import atexit
 import gc
 import logging
 import multiprocessing
@@ -73,6 +74,7 @@ def run_module(name: str, variables: Mapping[str, str], *arguments: object) -> N
     module = import_module(name)
     gc.freeze()
     gc.enable()
+    atexit.register(gc.unfreeze)  # triton prints a page of leak warnings if its objects are not collected at exit
     module.main(*arguments)
 
 
