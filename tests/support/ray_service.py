@@ -13,6 +13,8 @@ import subprocess
 import sys
 from types import SimpleNamespace
 
+import pytest
+
 
 def missing():
     """Why no Ray can be started here, or ""."""
@@ -42,7 +44,10 @@ def ray_cluster(folder):
             assert next(answers) == "lost"
 
         try:
-            yield SimpleNamespace(address=next(answers), lose_a_node=lose_a_node)
+            address = next(answers)
+            with pytest.MonkeyPatch.context() as patch:  # a client needs the token that the head has created
+                patch.setenv("RAY_AUTH_TOKEN_PATH", str(folder / ".ray" / "auth_token"))
+                yield SimpleNamespace(address=address, lose_a_node=lose_a_node)
         finally:
             process.stdin.close()
             with contextlib.suppress(subprocess.TimeoutExpired):
