@@ -243,18 +243,23 @@ def test_a_ray_task_has_its_gpus_and_survives_a_lost_node_and_ctrl_c(ray_cluster
 
 
 def test_bad_launchers_and_options_are_refused(runs):
+    for name, options, message in (
+        ("locl", {}, "did you mean 'local'?"),
+        ("local", {"jobs": "0"}, "--launcher-set jobs=0: jobs: input should be greater than 0"),
+        ("slurm", {"partitoin": "gpus"}, "did you mean 'partition'?"),
+        ("slurm", {"constraint": "[a|b]"}, "constraint: "),
+        ("slurm", {"time": "1:2:3:4"}, "is not a time"),
+        ("slurm", {"jobs": "2"}, "--jobs: only the local launcher"),
+    ):
+        assert message in refusal(open_launcher, name, runs, runs, options)
+
+
+def test_an_address_without_a_ray_cluster_is_refused(runs):
+    pytest.importorskip("ray")
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))  # held, and never listening
-        for name, options, message in (
-            ("locl", {}, "did you mean 'local'?"),
-            ("local", {"jobs": "0"}, "--launcher-set jobs=0: jobs: input should be greater than 0"),
-            ("slurm", {"partitoin": "gpus"}, "did you mean 'partition'?"),
-            ("slurm", {"constraint": "[a|b]"}, "constraint: "),
-            ("slurm", {"time": "1:2:3:4"}, "is not a time"),
-            ("ray", {"jobs": "2"}, "--jobs: only the local launcher"),
-            ("ray", {"address": f"127.0.0.1:{closed.getsockname()[1]}"}, "no Ray cluster at 127.0.0.1"),
-        ):
-            assert message in refusal(open_launcher, name, runs, runs, options)
+        options = {"address": f"127.0.0.1:{closed.getsockname()[1]}"}
+        assert "no Ray cluster at 127.0.0.1" in refusal(open_launcher, "ray", runs, runs, options)
 
 
 def test_a_slurm_that_does_not_answer_is_asked_again_and_then_reported(tmp_path, monkeypatch):
