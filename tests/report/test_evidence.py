@@ -52,7 +52,7 @@ def test_every_file_of_paired_runs_is_in_the_table():
     one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
     settings = {"ladder-rates", "polycom-rates", "polynorm-settings", "polynorm-rates", "raft-sizes-decay"}
     settings |= {"polycom-sizes-check"}
-    same_runs = {"findings-epyc"}  # on another processor
+    same_runs = {"findings-epyc", "findings-python-3.14"}  # the seeds of `findings`, in another environment
     # The first two compare token budgets and kinds of attention. The last two are read under other names.
     others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
     unfinished = {"raft-sizes"}  # lacks its largest model
