@@ -81,6 +81,8 @@ def cheaply(command, folder):
         words[2] = str(next(folder.glob(f"recipes/studies/**/{words[2]}.yaml"), words[2]))
     if "--ladder" in command:
         less += ["--rungs", "2"]
+    if "--thorough" in command:  # each of its many runs would start a new process for the user's own code
+        words = ["relu2" if word == "mine.py:SoftCube" else word for word in words]
     if "recall" in command:
         less += ["--set", "corpus.pairs=8", "--set", "corpus.examples=64"]
     return [word for each in words for word in expanded(each, folder)] + less
