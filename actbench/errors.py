@@ -15,8 +15,9 @@ MAX_FILE_PROBLEMS = 5  # shown per file
 MAX_PROBLEMS = 100  # shown per message
 MAX_CHARACTERS = 1000  # per part of a message, which may quote user input
 MAX_NAMES = 40  # in a hint that lists all known names
-# These limit the search for a similar name, whose cost grows with the word's length and the number of names.
-MAX_WORD, MAX_COMPARED = 200, 200_000
+# These limit the cost of the search for a similar name.
+MAX_WORD = 200  # the word's length
+MAX_COMPARED = 200_000  # the word's length times the number of names
 # Terminal control characters, and lone surrogates, which cannot be written to a file.
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
@@ -37,7 +38,7 @@ def say(message: str) -> None:
         sys.stderr = io.StringIO()  # otherwise Python would fail to flush it at exit
 
 
-def redraws() -> bool:
+def stderr_can_redraw() -> bool:
     """Whether stderr is a terminal that can redraw lines. A notebook's shell cannot, although it claims to be a TTY."""
     return sys.stderr.isatty() and "JPY_PARENT_PID" not in os.environ
 
@@ -59,7 +60,7 @@ class Problem:
     where: str = ""
     key: str = ""
     hint: str = ""
-    kind: Literal["no file", "no option", "other table"] | None = field(default=None, compare=False)
+    kind: Literal["no file", "no option", "unexpected columns"] | None = field(default=None, compare=False)
 
     def __str__(self) -> str:
         text = ": ".join(_shortened(part) for part in (self.where, self.key, self.message) if part)
@@ -134,7 +135,7 @@ def first_line(error: BaseException) -> str:
     return (str(error).strip() or type(error).__name__).splitlines()[0][:300]
 
 
-def closest(word: str, known: Iterable[str]) -> str | None:
+def closest_name(word: str, known: Iterable[str]) -> str | None:
     """The known name most similar to `word`, ignoring case; None if none is close."""
     if len(word) > MAX_WORD:
         return None
@@ -145,11 +146,11 @@ def closest(word: str, known: Iterable[str]) -> str | None:
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """A hint naming the closest of `known`; "" if none is close."""
-    close = closest(word, known)
+    close = closest_name(word, known)
     return "" if close is None else f"did you mean '{close}'?"
 
 
-def nearest(word: str, known: Collection[str]) -> str:
+def unknown_name_hint(word: str, known: Collection[str]) -> str:
     """Returns a hint with the closest name in `known`. If none is close, the hint lists all names if they are few."""
     if hint := did_you_mean(word, known):
         return hint

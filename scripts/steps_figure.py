@@ -6,7 +6,7 @@ from pooled import IN_FIGURE
 from study_tables import RESULTS
 
 from actbench.report.figures.drawing import PAGE, save, style
-from actbench.report.figures.evidence import INK, OURS
+from actbench.report.figures.evidence import BLUE, INK
 
 LOWEST, HIGHEST = -0.055, 0.035  # nats; a difference beyond them is drawn as a triangle at the edge
 
@@ -22,7 +22,7 @@ def draw() -> None:
             y = min(max(experiment.estimate.mean, LOWEST), HIGHEST)
             marker = "o" if y == experiment.estimate.mean else "v" if y == LOWEST else "^"
             axes.plot(
-                experiment.setup.steps, y, marker, color=OURS, markerfacecolor=OURS if experiment.is_long else "none"
+                experiment.setup.steps, y, marker, color=BLUE, markerfacecolor=BLUE if experiment.is_long else "none"
             )
         axes.set_title(title.replace("\n", " "), color=INK, loc="center")
         axes.set(xscale="log", facecolor="none")
@@ -32,9 +32,9 @@ def draw() -> None:
         axes.grid(color=INK, alpha=0.2)
     panels[0].set_ylabel("Δ loss in nats", color=INK)
     panels[1].set_xlabel("training steps", color=INK)
-    looks = {"short runs": ("o", "none"), "long runs": ("o", OURS), "beyond the axis": ("v", "none")}
+    looks = {"short runs": ("o", "none"), "long runs": ("o", BLUE), "beyond the axis": ("v", "none")}
     keys = []
     for label, (marker, fill) in looks.items():
-        keys.append(Line2D([], [], marker=marker, linestyle="", color=OURS, markerfacecolor=fill, label=label))
+        keys.append(Line2D([], [], marker=marker, linestyle="", color=BLUE, markerfacecolor=fill, label=label))
     figure.legend(handles=keys, loc="outside lower center", ncols=len(keys), labelcolor=INK)
     save(figure, RESULTS.parents[1] / "images" / "steps.svg")

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from actbench.activations.registry import available, plain_name, refuse_formula
-from actbench.activations.spelling import spelt_as
+from actbench.activations.spelling import canonical_name
 from actbench.errors import BadInput, Problem
 
 RESERVED = ("matched_scale", "name")  # a recipe has these keys beside the options
@@ -64,7 +64,7 @@ def prefer_built_in(name: str, options: Mapping[str, Any]) -> str:
     """Maps "GELU" to "gelu", so that both give the same run. With options, "GELU" still means torch's class."""
     if options or name in available():
         return name
-    return spelt_as(name, ALSO_IN_TORCH)
+    return canonical_name(name, ALSO_IN_TORCH)
 
 
 def outer_name_and_options(text: str, others: Mapping[str, Any] | None) -> tuple[str, dict[str, Any]]:

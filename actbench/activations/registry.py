@@ -17,8 +17,8 @@ from actbench.activations import functions
 from actbench.activations.custom import loading
 from actbench.activations.custom.execution import is_users_module
 from actbench.activations.custom.isolation import isolated
-from actbench.activations.spelling import formula_problem, is_formula, spelt_as
-from actbench.errors import BadInput, Problem, did_you_mean, nearest
+from actbench.activations.spelling import canonical_name, formula_problem, is_formula
+from actbench.errors import BadInput, Problem, did_you_mean, unknown_name_hint
 from actbench.files import user_path
 from actbench.legacy.module_paths import MOVED_TO
 
@@ -72,7 +72,7 @@ def plain_name(name: str) -> str:
     from actbench.activations.functions import library
 
     known = available()
-    return name if name in known or library.find(name) else spelt_as(name, known)
+    return name if name in known or library.find(name) else canonical_name(name, known)
 
 
 def refuse_formula(text: str) -> None:
@@ -112,7 +112,7 @@ def get(name: str) -> type[Activation]:
         if module in TORCH_ALIASES and library.find(attribute):
             raise BadInput(Problem(f"unknown activation '{name}'", hint=f"did you mean '{attribute.lower()}'?"))
         return loading.from_module(MOVED_TO.get(module, module), attribute)  # a stored study or swap may name it
-    hint = did_you_mean(name, [*library.names(), *available()]) or nearest(name, available())
+    hint = did_you_mean(name, [*library.names(), *available()]) or unknown_name_hint(name, available())
     if ":" in name or name.endswith(".py"):
         hint = loading.NAME_HINT
     elif name in ("based", "rebased"):

@@ -22,7 +22,7 @@ def folded(name: str) -> str:
     return re.sub(r"[ _-]", "", letters)
 
 
-def spelt_as(name: str, known: Collection[str]) -> str:
+def canonical_name(name: str, known: Collection[str]) -> str:
     """Returns the known name that differs from `name` only in spelling, or `name` if there is not exactly one."""
     matches = {other for other in known if folded(other) == folded(name)}
     return matches.pop() if len(matches) == 1 else name

@@ -26,7 +26,7 @@ from actbench.activations.arguments import (
 )
 from actbench.activations.custom.blocks.arguments import block_arguments, is_config, with_sizes
 from actbench.activations.custom.blocks.sizing import size_settings
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
@@ -65,7 +65,7 @@ def _problem(key: str, errors: list[Any], model: type[BaseModel]) -> Problem:
     """Merges pydantic's errors for one key; a union type gives one per alternative."""
     first = errors[0]
     if first["type"] == "extra_forbidden":
-        hint = nearest(key, list(model.model_fields)) or "this activation has no options"
+        hint = unknown_name_hint(key, list(model.model_fields)) or "this activation has no options"
         return Problem("unknown option", key=key, hint=hint)
     if first["type"] == "missing":
         hint = "this option is required"

@@ -24,7 +24,7 @@ from actbench.activations import code_hash, create, get
 from actbench.activations.notation import name_and_options
 from actbench.analysis.statistics import Difference, t_test
 from actbench.config.approximation import ApproximationSection
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
 from actbench.store import identity_hash
 from actbench.store.atomic import write_json
@@ -103,7 +103,10 @@ class StoredFits(NamedTuple):
 def check_request(request: ApproximationSection) -> None:
     """Raises BadInput for an unknown target or activation, or a size that is too small. Errors name the flag."""
     unknown = [name for name in request.targets if name not in TARGETS]
-    problems = [Problem(f"unknown target '{name}'", "--targets", hint=nearest(name, list(TARGETS))) for name in unknown]
+    problems = [
+        Problem(f"unknown target '{name}'", "--targets", hint=unknown_name_hint(name, list(TARGETS)))
+        for name in unknown
+    ]
     for name in request.activations:
         try:
             get(name_and_options(name)[0])

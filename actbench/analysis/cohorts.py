@@ -19,7 +19,7 @@ from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
 from actbench.config.placement import activation_in_label, as_label, short_name, spelt_as_in_runs
-from actbench.errors import nearest
+from actbench.errors import unknown_name_hint
 from actbench.legacy.compat import corrected_faults, recorded_code
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
@@ -147,7 +147,7 @@ class Cohort:
         known = [variant.label for variant in self.variants]
         if self._with_activation(self._as_spelt_here(name)):
             return f"several variants of {name}: choose one of {', '.join(known)}"
-        hint = f" ({nearest(name, known)})" if may_be_mistyped else ""
+        hint = f" ({unknown_name_hint(name, known)})" if may_be_mistyped else ""
         return f"no finished run with {name} here to compare with{hint}"
 
     def _as_spelt_here(self, name: str) -> str:
@@ -200,7 +200,7 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
     setups = {}
     for run in runs:
         is_in_grid = _finetuning_id(run) in choices
-        setups[run.id] = setup(run, chosen if is_in_grid else recipe_keys)
+        setups[run.id] = run_setup(run, chosen if is_in_grid else recipe_keys)
     runs_by_setup = grouped(runs, lambda run: identity_hash(setups[run.id]))
 
     groups = [_group(members, setups[members[0].id], recipe_keys) for members in runs_by_setup.values()]
@@ -240,7 +240,7 @@ def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
     return variants
 
 
-def setup(run: Run, chosen: Sequence[str] = ()) -> Setup:
+def run_setup(run: Run, chosen: Sequence[str] = ()) -> Setup:
     """Returns the settings that all runs of this run's cohort share, without the grid-searched keys in `chosen`."""
     settings = finetune_settings(run)
     shared: Setup = {
@@ -325,7 +325,7 @@ def _group(runs: Sequence[Run], shared: Setup, recipe_keys: Sequence[str]) -> Gr
         model=" / ".join(sorted({run.info["recipe"]["name"] for run in runs})),
         subject=Subject(first.task, text, first.measure),
         settings=dict(flat(sections)),
-        pretraining_hash=identity_hash(setup(first.pretraining, recipe_keys) if has_parent else shared["recipe"]),
+        pretraining_hash=identity_hash(run_setup(first.pretraining, recipe_keys) if has_parent else shared["recipe"]),
         setup_hash=identity_hash(shared),
     )
 
@@ -384,7 +384,7 @@ def _choices(runs: Sequence[Run], chosen: Sequence[str]) -> dict[str, Choice | N
     if not chosen:
         return {}
     tuned = [run for run in runs if run.kind == "finetune" and run.info["finetune"].get("protocol") != "official"]
-    groups = grouped(tuned, lambda run: (identity_hash(setup(run, chosen)), run.info["parent"], label(run, chosen)))
+    groups = grouped(tuned, lambda run: (identity_hash(run_setup(run, chosen)), run.info["parent"], label(run, chosen)))
     choices: dict[str, Choice | None] = {}
     for group in groups.values():
         finished = [run for run in group if run.status == "finished"]

@@ -10,11 +10,11 @@ from functools import cached_property
 from typing import Literal, get_args
 
 from actbench.analysis.baselines import Baseline, baseline_in
-from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key, setup
+from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, run_setup, seed_key
 from actbench.analysis.controls import ControlTest
-from actbench.analysis.courses import GainRetention
 from actbench.analysis.findings import Finding, Question, compare
 from actbench.analysis.from_runs import Tuned, failures_in, observations_of, tuned_by
+from actbench.analysis.gain_retention import GainRetention
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
 from actbench.analysis.observations import Observation, Obstacle
@@ -57,8 +57,8 @@ class Comparison:
     stated: bool = False
     against: str | None = None  # the partner's label, unless the partner is the cohort's baseline
     control: ControlTest | None = None  # set if the study has a control for this model
-    course: GainRetention | None = None  # set if the study also has short runs of this model
-    is_first_look: bool = False
+    gain_retention: GainRetention | None = None  # set if the study also has short runs of this model
+    is_short_run: bool = False
 
     @property
     def difference(self) -> Difference | None:
@@ -293,7 +293,7 @@ def _test_control(comparison_set: ComparisonSet, model: str, control: str) -> No
     """
 
     def measurement(cohort: Cohort) -> object:
-        return cohort.quantity, cohort.task, {**setup(cohort.runs[0], comparison_set.chosen), "recipe": None}
+        return cohort.quantity, cohort.task, {**run_setup(cohort.runs[0], comparison_set.chosen), "recipe": None}
 
     by_cohort = grouped(comparison_set.with_derived, lambda comparison: comparison.cohort)
     by_model = grouped(by_cohort, lambda cohort: cohort.runs[0].recipe.name)
@@ -314,10 +314,10 @@ def _most_alike(cohort: Cohort, candidates: Sequence[Cohort]) -> Cohort:
 
     In a study that sweeps the width, this gives each width its own control.
     """
-    own = dict(flat(setup(cohort.runs[0])["recipe"]))
+    own = dict(flat(run_setup(cohort.runs[0])["recipe"]))
 
     def n_differing(other: Cohort) -> int:
-        return sum(own.get(key) != value for key, value in flat(setup(other.runs[0])["recipe"]))
+        return sum(own.get(key) != value for key, value in flat(run_setup(other.runs[0])["recipe"]))
 
     return min(candidates, key=n_differing)
 

@@ -172,7 +172,7 @@ def _before_training(run: Run, slot: Slot) -> Activation:
     module = _with_coefficients(run, slot, slot["initial"])
     if run.parent_id and _has_own_buffers(module, run, slot):
         parent = Run(run.folder.parent / run.parent_id)
-        if parent.manifest is None or _has_activation(parent, slot):
+        if not parent.is_finished or _has_activation(parent, slot):
             _load_buffers(module, run, slot, of=parent)
     return module
 

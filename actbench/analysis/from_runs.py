@@ -12,7 +12,7 @@ from actbench.analysis.labels import activation_label
 from actbench.analysis.observations import Observation
 from actbench.analysis.quantities import MATRICES, METRICS, Quantity, rank_by_shape, values_of
 from actbench.analysis.suites import SuiteVariant
-from actbench.config.corpus import TOLERATED_SHARE
+from actbench.config.corpus import MAX_OVERLAP_FRACTION
 from actbench.legacy.compat import corrected_faults
 from actbench.store import Run
 
@@ -76,9 +76,11 @@ def _failed(variant: Variant, failures: Failures) -> list[Run]:
 def _defect(run: Run, label: str, quantity: Quantity) -> str:
     if quantity == "score" and run.answers_constantly:
         return f"on {run.task}, a run of {label} predicts the same answer for every example"
-    if (share := run.summary.get("trained_share") or 0) > TOLERATED_SHARE:
+    if (share := run.summary.get("trained_share") or 0) > MAX_OVERLAP_FRACTION:
         return f"a run of {label} was trained on {share:.0%} of the evaluation corpus"
-    if (n_trained := run.info["data"].get("trained_rows")) and n_trained > TOLERATED_SHARE * run.summary["examples"]:
+    if (n_trained := run.info["data"].get("trained_rows")) and n_trained > MAX_OVERLAP_FRACTION * run.summary[
+        "examples"
+    ]:
         return f"a run of {label} was fine-tuned on {n_trained / run.summary['examples']:.0%} of the test examples"
     if faults := corrected_faults(run):
         return f"an earlier version of actbench trained {label} with {faults[0]}, so it must be trained again"

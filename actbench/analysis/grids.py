@@ -30,7 +30,7 @@ class Point:
         return sorted({run.info["finetune_seed"] for run in self.runs})
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """The values, as in "lr=0.0001 activation_lr=0.005"."""
         return " ".join(f"{key}={value:g}" for key, value in self.values.items() if value is not None)
 

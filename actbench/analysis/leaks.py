@@ -11,7 +11,7 @@ def discredited(runs: Sequence[Run]) -> set[str]:
     leaking = {_activation(run) for run in runs if run.leaked}
     if not leaking:
         return set()
-    return {run.id for run in runs if (run.leaked or run.manifest is not None) and _activation(run) in leaking}
+    return {run.id for run in runs if (run.leaked or run.is_finished) and _activation(run) in leaking}
 
 
 def _activation(run: Run) -> str:

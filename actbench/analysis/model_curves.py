@@ -19,7 +19,7 @@ from actbench.analysis.curves import Array, SlotCurve, X, slot_curves
 from actbench.analysis.labels import labels
 from actbench.config.finetuning import COEFFICIENT_SETTINGS
 from actbench.config.placement import LAYER, POOLER, format_slots, has_custom_block, short_name
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.store import Run
 
 BEFORE, PRETRAINED, LIKE_GELU = "before training", "pre-trained", "GELU-like init"
@@ -145,7 +145,7 @@ def chosen_slots(models: Sequence[ModelCurves], names: Sequence[str] | None = No
     slots = list(dict.fromkeys(curve.slot for curve in curves))
     for name in names or ():
         if name not in slots:
-            raise BadInput(Problem(f"there is no slot '{name}'", where="--slot", hint=nearest(name, slots)))
+            raise BadInput(Problem(f"there is no slot '{name}'", where="--slot", hint=unknown_name_hint(name, slots)))
     if names:
         return list(dict.fromkeys(names))
     learnable = {curve.slot for curve in curves if curve.learnable}

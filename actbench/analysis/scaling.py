@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from actbench.analysis.cohorts import grouped, setup
+from actbench.analysis.cohorts import grouped, run_setup
 from actbench.analysis.comparisons import Comparison
 from actbench.analysis.estimates import Estimate, paired, weighted_sum
 from actbench.analysis.findings import Finding
@@ -77,13 +77,13 @@ def size_trends(comparisons: Iterable[Comparison], *, is_one_setup: bool = False
 
     def series_of(comparison: Comparison) -> tuple[object, ...]:
         assert comparison.partner is not None
-        shared = setup(comparison.variant.first)
+        shared = run_setup(comparison.variant.first)
         rest = None if is_one_setup else (apart_from_size(flat(shared["recipe"])), shared["data"])
         return comparison.variant.label, comparison.partner.label, rest
 
     on_loss = [each for each in comparisons if each.finding and each.cohort.measure == "pretrain"]
     trends = []
-    for series in grouped([each for each in on_loss if not each.is_first_look], series_of).values():
+    for series in grouped([each for each in on_loss if not each.is_short_run], series_of).values():
         for of_line in _one_model_per_size(series):
             if is_one_setup or len(of_line) > 1:
                 trends.append(_trend(of_line))

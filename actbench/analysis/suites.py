@@ -11,7 +11,7 @@ from statistics import fmean
 from typing import NamedTuple, get_args
 
 from actbench.analysis.baselines import Baseline, baseline_in
-from actbench.analysis.cohorts import Cohort, Variant, grouped, setup
+from actbench.analysis.cohorts import Cohort, Variant, grouped, run_setup
 from actbench.analysis.quantities import Quantity, values_of
 from actbench.analysis.task_means import Results, seed_means
 from actbench.store import Run
@@ -182,7 +182,7 @@ def _by_settings(cohorts: Sequence[Cohort]) -> dict[tuple[tuple[str, str], ...],
 def _settings(cohort: Cohort) -> dict[str, object]:
     variant = cohort.variants[0]
     chosen = [key for choice in variant.choices.values() for key in choice.chosen.values]
-    shared = setup(variant.first, chosen)
+    shared = run_setup(variant.first, chosen)
     data = "subset" if variant.first.info["data"].get("subset") else "whole"
     return {**shared["finetune"], **shared["hardware"], "data": data}
 

@@ -6,7 +6,7 @@ A grid is the set of tuning runs that try different learning rates for one model
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from actbench.analysis.cohorts import grouped, setup
+from actbench.analysis.cohorts import grouped, run_setup
 from actbench.analysis.labels import activation_label
 from actbench.analysis.learning_rates import extrapolated_lr, vertex_lr
 from actbench.config.optimizer import LR_KEY
@@ -55,7 +55,7 @@ def is_extrapolated(run: Run, grids: Sequence[Sequence[Run]]) -> bool:
 
 
 def _model(run: Run) -> str:
-    return identity_hash(setup(run, [LR_KEY]))
+    return identity_hash(run_setup(run, [LR_KEY]))
 
 
 def _label(run: Run) -> str:
@@ -72,7 +72,7 @@ def _chosen_lrs(grid: Sequence[Run]) -> list[float]:
     The first is interpolated, as with `interpolate_grid`. The second is the grid point with the lowest loss.
     """
     losses: dict[float, float | None] = {run.recipe.optimizer.lr: None for run in grid if run.diverged}
-    finite = {run.recipe.optimizer.lr: run.summary["validation_loss"] for run in grid if run.manifest}
+    finite = {run.recipe.optimizer.lr: run.summary["validation_loss"] for run in grid if run.is_finished}
     if not finite or len(losses | finite) < 2:
         return []
     return [vertex_lr(losses | finite), min(finite, key=finite.__getitem__)]
@@ -85,7 +85,7 @@ def _extrapolated_lrs(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]:
     """
 
     def series(each: Run) -> tuple[str, str]:
-        return _label(each), apart_from_size(flat(setup(each)["recipe"]))
+        return _label(each), apart_from_size(flat(run_setup(each)["recipe"]))
 
     parameters = run.info["model"]["parameters"]
     chosen = {}

@@ -7,7 +7,7 @@ cohorts.py).
 from collections.abc import Mapping, Sequence
 from typing import TypedDict
 
-from actbench.analysis.cohorts import cohorts, finetune_settings, seed_key, setup
+from actbench.analysis.cohorts import cohorts, finetune_settings, run_setup, seed_key
 from actbench.analysis.grids import tuning_mode
 from actbench.analysis.labels import label, without_attention
 from actbench.config.placement import placement
@@ -58,7 +58,7 @@ def side_by_side(a: Run, b: Run) -> SideBySide:
     if a.folder.resolve() == b.folder.resolve():
         raise BadInput(Problem(f"{a.id} is the same run twice"))
     is_pair, why = _pair(a, b)
-    unfinished = [f"{run.id} is not finished ({run.status})" for run in (a, b) if run.manifest is None]
+    unfinished = [f"{run.id} is not finished ({run.status})" for run in (a, b) if not run.is_finished]
     mismatched = _mismatched_validation_sets(a, b)
     notes = [f"validation set {name} is a different corpus in each run" for name in mismatched]
     length_a, length_b = _measured_length(a), _measured_length(b)
@@ -102,7 +102,7 @@ def differing(a: Mapping[str, object], b: Mapping[str, object]) -> list[Differin
 
 def unshared_keys(a: Run, b: Run, chosen: Sequence[str] = ()) -> list[str]:
     """Returns the keys, such as "data", that a pair must share but these runs do not. Ignores the `chosen` keys."""
-    return [key.removeprefix("recipe.") for key in changes(setup(a, chosen), setup(b, chosen))]
+    return [key.removeprefix("recipe.") for key in changes(run_setup(a, chosen), run_setup(b, chosen))]
 
 
 def _pair(a: Run, b: Run) -> tuple[bool, str]:
@@ -158,7 +158,7 @@ def _mismatched_validation_sets(a: Run, b: Run) -> list[str]:
 
 def _measured_length(run: Run) -> int | None:
     """Returns the sequence length at which a finished run's loss was measured; None if it has no such loss."""
-    if run.manifest is None or run.measure not in ("pretrain", "evaluate"):
+    if not run.is_finished or run.measure not in ("pretrain", "evaluate"):
         return None
     return run.summary.get("length", run.recipe.batch.length)
 
@@ -169,7 +169,7 @@ def _machine(run: Run) -> dict[str, object]:
 
 def _results(run: Run) -> dict[str, float]:
     """Returns the numbers of a finished run's summary, by dotted key."""
-    if run.manifest is None:
+    if not run.is_finished:
         return {}
     return {key: value for key, value in flat(run.summary) if type(value) in (int, float)}
 

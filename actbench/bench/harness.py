@@ -26,7 +26,7 @@ import torch
 from torch.profiler import ProfilerActivity, profile
 
 from actbench.bench.sides import Turn, serve
-from actbench.errors import Problem, RunFailed, first_line, nearest
+from actbench.errors import Problem, RunFailed, first_line, unknown_name_hint
 from actbench.messages import log
 from actbench.report.tables.table import Table, markdown, number, text
 from actbench.store import environment
@@ -180,7 +180,7 @@ def take_turns_in_processes(*sides: tuple[str, Json], rounds: int, steps: int = 
 
 def unknown(noun: str, words: Iterable[str], known: Collection[str], option: str = "") -> list[Problem]:
     """Returns a problem for each unknown word, suggesting the closest known one."""
-    return [Problem(f"unknown {noun} '{w}'", option, hint=nearest(w, known)) for w in words if w not in known]
+    return [Problem(f"unknown {noun} '{w}'", option, hint=unknown_name_hint(w, known)) for w in words if w not in known]
 
 
 class Results:

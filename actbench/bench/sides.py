@@ -106,7 +106,7 @@ def finetune(
     plans = finetune_plan.plan_finetuning(Run(parent), [load_glue(task, glue)], [0], settings, folder)
     with gate.after_optimizer_steps(), muted():
         (run,) = finetune.finetune(plans)
-    if run.manifest is None:
+    if not run.is_finished:
         raise RunFailed(run.failure)
     losses = [row["loss"] for row in run.metrics() if row["kind"] == "epoch"]
     return {

@@ -6,7 +6,7 @@ import typer
 
 from actbench.cli.options import JsonOption, RecipeOption, SetOption
 from actbench.cli.output import print_facts, print_json, print_rows, readable
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
 
 app = typer.Typer(no_args_is_help=True, help="Tokenise and pack a corpus before training; list and clear the cache.")
@@ -89,7 +89,7 @@ def remove(
 
     folders = cache.folders()
     if unknown := [word for word in entry if not word or not any(name.startswith(word) for name in folders)]:
-        raise BadInput(Problem("no such entry", word, hint=nearest(word, [*folders])) for word in unknown)
+        raise BadInput(Problem("no such entry", word, hint=unknown_name_hint(word, [*folders])) for word in unknown)
     removed = [name for name in folders if name.startswith(tuple(entry))]
     if builtin.ENTRY in removed and builtin.ENTRY not in entry and not builtin.can_be_rebuilt():
         removed.remove(builtin.ENTRY)

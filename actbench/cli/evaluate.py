@@ -143,7 +143,7 @@ def zero_shot(
         for _ in evaluate(plans):
             pass
     finally:  # a failed task does not stop the others
-        _print_zero_shot([plan.run for plan in plans if plan.run.manifest], len(chosen), as_json)
+        _print_zero_shot([plan.run for plan in plans if plan.run.is_finished], len(chosen), as_json)
 
 
 @app.command()
@@ -193,11 +193,11 @@ def perplexity(
 
 def _perplexity_row(result: dict[str, Any], *, is_published: bool) -> list[str]:
     """Returns a result's table cells. The corpus cell warns of unknown tokens and of overlap with the training data."""
-    from actbench.config.corpus import TOLERATED_SHARE
+    from actbench.config.corpus import MAX_OVERLAP_FRACTION
     from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN
 
     cells = {key: readable(key, result[key]) for key in PERPLEXITY}
-    if (result["trained_share"] or 0) > TOLERATED_SHARE:
+    if (result["trained_share"] or 0) > MAX_OVERLAP_FRACTION:
         cells["text"] += f" ({result['trained_share']:.0%} training data)"
     if result["trained_share"] is None and not is_published:
         cells["text"] += " (may be training data)"

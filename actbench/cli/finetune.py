@@ -16,7 +16,7 @@ import typer
 
 from actbench.cli.options import JsonOption, RunsOption, check_start, parse_seeds, shared_options
 from actbench.cli.output import print_json, print_rows, readable
-from actbench.errors import BadInput, Problem, RunFailed, nearest
+from actbench.errors import BadInput, Problem, RunFailed, unknown_name_hint
 from actbench.files import RUNS, user_path
 from actbench.messages import log
 
@@ -196,18 +196,20 @@ def squad(
     from actbench.data.tasks.squad import VERSIONS
 
     if version not in VERSIONS:
-        raise BadInput(Problem(f"no SQuAD {version}", "--version", hint=nearest(version, list(VERSIONS))))
+        raise BadInput(Problem(f"no SQuAD {version}", "--version", hint=unknown_name_hint(version, list(VERSIONS))))
     _finetune(options, {"finetune": VERSIONS[version], "data": data})
 
 
 def _task_names(text: str, known: list[str], groups: Mapping[str, Sequence[str]]) -> list[str]:
     """Returns the tasks that --tasks names, with groups expanded. GLUE's spellings, such as SST-2, count too."""
-    from actbench.activations.spelling import spelt_as
+    from actbench.activations.spelling import canonical_name
 
     valid = [*known, *groups]
-    names = [spelt_as(name.strip(), valid) for name in text.split(",")]
+    names = [canonical_name(name.strip(), valid) for name in text.split(",")]
     if unknown := [name for name in names if name not in valid]:
-        raise BadInput([Problem(f"unknown task '{name}'", "--tasks", hint=nearest(name, valid)) for name in unknown])
+        raise BadInput(
+            [Problem(f"unknown task '{name}'", "--tasks", hint=unknown_name_hint(name, valid)) for name in unknown]
+        )
     return list(dict.fromkeys(task for name in names for task in groups.get(name, [name])))
 
 
@@ -221,7 +223,7 @@ def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
     from actbench.analysis.grids import choose
     from actbench.evaluation.task_warnings import warn_of_results
     from actbench.store import Run
-    from actbench.study.follow_ups import announce, check_data, plan_tuned_runs
+    from actbench.study.follow_ups import announce, check_data, plan_finetuning_runs
 
     follow_up, parent = _follow_up(options, task_keys), _parent(options)
     if not isinstance(parent, Run):
@@ -229,9 +231,9 @@ def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
 
         check_data(follow_up, parent.recipe)
         parent = import_model(parent)
-    plans, grid = plan_tuned_runs(parent, follow_up, options.runs), follow_up.grid
+    plans, grid = plan_finetuning_runs(parent, follow_up, options.runs), follow_up.grid
     announce(follow_up, options.runs, [parent.recipe])
-    if not all(plan.run.manifest for plan in plans):
+    if not all(plan.run.is_finished for plan in plans):
         if options.jobs > 1:
             _train_in_jobs(plans, follow_up, options)
         else:
@@ -240,7 +242,7 @@ def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
             for _ in finetune(plans):
                 pass
     tasks = list({plan.data.task.name: plan.data for plan in plans}.values())
-    finished = [plan.run for plan in plans if plan.run.manifest]
+    finished = [plan.run for plan in plans if plan.run.is_finished]
     by_task = grouped(finished, lambda run: run.info["task"]["name"]) if grid.axes else {}
     choices = {task: choose(runs, grid.axes) for task, runs in by_task.items()}
     not_chosen = {run.id for choice in choices.values() for run in choice.not_chosen}
@@ -255,7 +257,7 @@ def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
         _print_scores(tasks, runs, over_tasks, choices)
     for of_task in grouped(runs, lambda run: run.task).values():
         warn_of_results(of_task)
-    unfinished = [plan.run for plan in plans if plan.run.manifest is None]
+    unfinished = [plan.run for plan in plans if not plan.run.is_finished]
     by_reason = grouped(unfinished, lambda run: "left to another process" if run.status == "running" else "failed")
     if lines := [f"{reason}: {', '.join(run.id for run in group)}" for reason, group in by_reason.items()]:
         raise RunFailed("\n".join(lines))
@@ -267,7 +269,7 @@ def _follow_up(options: FinetuneOptions, task_keys: dict[str, Any]) -> AnyFinetu
     from actbench.config.finetuning import FinetuneGrid, SquadGrid, read_grid
     from actbench.config.reading.resolve import apply_overrides, validate
     from actbench.config.reading.yaml_source import Source
-    from actbench.study.follow_ups import LabelsFollowUp, SquadFollowUp, TableFollowUp
+    from actbench.study.follow_ups import ClassificationFollowUp, SquadFollowUp, TableFollowUp
 
     size = options.train_size
     if size != "all" and not (size.isdecimal() and len(size) <= 18):
@@ -289,7 +291,7 @@ def _follow_up(options: FinetuneOptions, task_keys: dict[str, Any]) -> AnyFinetu
     section = {**task_keys, "seeds": parse_seeds(options.seeds), "settings": settings, "grid": grid}
     if task_keys["finetune"] == "table":
         return validate(Source(section, {key: f"--{key}" for key in task_keys}), TableFollowUp)
-    return validate(Source(section), SquadFollowUp) if is_squad else validate(Source(section), LabelsFollowUp)
+    return validate(Source(section), SquadFollowUp) if is_squad else validate(Source(section), ClassificationFollowUp)
 
 
 def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, options: FinetuneOptions) -> None:
@@ -302,7 +304,7 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, opti
     from actbench.study.tasks import Task, TaskResult
     from actbench.training.finetuning.plan import HOW_TO_RESUME
 
-    unfinished = [plan.run.id for plan in plans if plan.run.manifest is None]
+    unfinished = [plan.run.id for plan in plans if not plan.run.is_finished]
     chunks = [tuple(unfinished[i :: options.jobs]) for i in range(min(options.jobs, len(unfinished)))]
     parent = str(plans[0].parent.folder.resolve())
     tasks = [Task(f"finetune {follow_up.finetune}", chunk, parent=parent, follow_up=follow_up) for chunk in chunks]
@@ -369,7 +371,7 @@ def _print_scores(
     for data in tasks:
         task, choice = data.task, choices.get(data.task.name)
         name = f"{task.name} (stand-in)" if task.stand_in else task.name
-        chosen = [str(choice.points), choice.chosen.words] if choice else []
+        chosen = [str(choice.points), choice.chosen.description] if choice else []
         for evaluation_set in data.evaluation:  # MNLI has two sets, of which one may be absent
             for metric in dict.fromkeys([*task.metrics, task.headline]):
                 scores = [run.scores[evaluation_set][metric] for run in runs if run.task == task.name]

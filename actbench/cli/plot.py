@@ -25,7 +25,7 @@ from actbench.cli.options import (
     with_tuned_lr,
 )
 from actbench.cli.output import print_json, terminal_width
-from actbench.errors import BadInput, Problem, did_you_mean, nearest
+from actbench.errors import BadInput, Problem, did_you_mean, unknown_name_hint
 from actbench.files import RUNS
 from actbench.messages import log
 from actbench.report.tables.layout import wrapped
@@ -147,7 +147,7 @@ def activations(
     from actbench.report.figures import activations as figures
 
     if by is not None and by not in PANELS[form]:
-        hint = nearest("", PANELS[form]) if PANELS[form] else "leave it out"
+        hint = unknown_name_hint("", PANELS[form]) if PANELS[form] else "leave it out"
         raise BadInput(Problem(f"--form {form} has no panels by {by}", where="--by", hint=hint))
     facts: dict[str, object] = {}
     if form == "training":

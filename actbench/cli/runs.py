@@ -104,7 +104,7 @@ def show(
     else:
         facts = {**state, "kind": shown.kind, "created": info["created"], "parent": shown.parent_id}
         print_facts({**facts, "activation": info["recipe"]["model"]["activation"], "seed": shown.seed})
-        if shown.manifest:
+        if shown.is_finished:
             print_facts({_shown_as(key, shown.task): value for key, value in shown.summary.items()}, title="results")
         if "finetune" in info:
             print_facts({"seed": info.get("finetune_seed"), **info["finetune"]}, title="fine-tuning")
@@ -116,7 +116,9 @@ def show(
         raise RunFailed(f"{shown.id}: damaged: {', '.join(damaged)}")
     if verify:
         log.info(
-            "all files are intact" if shown.manifest else "not finished: there are no hashes yet to compare files with"
+            "all files are intact"
+            if shown.is_finished
+            else "not finished: there are no hashes yet to compare files with"
         )
 
 

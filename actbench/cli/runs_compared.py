@@ -20,7 +20,7 @@ from actbench.cli.options import (
     with_tuned_lr,
 )
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.files import RUNS
 from actbench.report.tables.layout import bullets, wrapped
 
@@ -112,7 +112,7 @@ def test(
         problems.append(WHICH)
     known = list(SquadGrid.model_fields)
     unknown = [key for key in settings if key not in known]
-    problems += [Problem(f"'{key}' cannot be chosen", "--grid", hint=nearest(key, known)) for key in unknown]
+    problems += [Problem(f"'{key}' cannot be chosen", "--grid", hint=unknown_name_hint(key, known)) for key in unknown]
     if problems:
         raise BadInput(problems)
     from actbench.analysis.baselines import default_baseline
@@ -133,7 +133,7 @@ def test(
     )
     if not comparison_set.all:
         message = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
-        if any(run.manifest is not None for run in chosen):
+        if any(run.is_finished for run in chosen):
             message = "imported models and analyses have no result to compare"
         elif chosen:
             message = f"none of {len(chosen)} runs is finished"

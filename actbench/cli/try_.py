@@ -15,7 +15,7 @@ from actbench.cli.options import (
     launcher_options,
 )
 from actbench.cli.output import print_json, terminal_width
-from actbench.errors import RunFailed, redraws
+from actbench.errors import RunFailed, stderr_can_redraw
 from actbench.files import RUNS
 from actbench.messages import log
 
@@ -120,7 +120,7 @@ def try_(
             launcher=launcher,
             launcher_options=launcher_options(launcher_set, jobs=None),
             folder=runs,
-            on_progress=live_table.update if redraws() else None,
+            on_progress=live_table.update if stderr_can_redraw() else None,
         )
     for label, text in summary.namesakes.items():
         log.info(f"{label} is {text}")

@@ -6,9 +6,9 @@ from pydantic import BeforeValidator, Field
 
 from actbench.config.section import Positive, PositiveFloat, Section
 
-# The fraction of held-out data that may also occur in the training data. Even unrelated documents share some quotations
-# and stock phrases.
-TOLERATED_SHARE = 0.02
+# The largest allowed fraction of validation data that also occurs in the training data. It is not zero, because even
+# unrelated documents share some quotations and stock phrases.
+MAX_OVERLAP_FRACTION = 0.02
 
 
 def _listed(files: object) -> object:
@@ -23,10 +23,11 @@ class BuiltinCorpus(Section):
 
 
 class FilesCorpus(Section):
-    """Text files, JSON lines or lists, or tables, also compressed: a document per file, object or row."""
+    """Local files, optionally compressed. Each text file, JSON object or table row is one document."""
 
     source: Literal["files"]
-    """text files, JSON lines or lists, or tables: one document per file, item or row; or [token files](#token-files)"""
+    """text files, JSON Lines, JSON arrays or tables, with one document per file, item or row; or
+    [token files](#token-files)"""
     files: Annotated[list[str], Field(min_length=1), BeforeValidator(_listed)]
     """files, folders and globs, relative to the working directory"""
     text_field: str = "text"
@@ -64,7 +65,7 @@ class HubCorpus(Section):
     """treats the string `<|endoftext|>` as ordinary text instead of as the end of a document"""
 
 
-PlainCorpus = Annotated[BuiltinCorpus | FilesCorpus | HubCorpus, Field(discriminator="source")]
+SingleSourceCorpus = Annotated[BuiltinCorpus | FilesCorpus | HubCorpus, Field(discriminator="source")]
 
 
 class _Weighted(Section):
@@ -121,8 +122,8 @@ Corpus = Annotated[
 ]
 
 
-def reads_end_literally(corpus: Corpus) -> bool:
-    """Returns whether the corpus sets `literal_end_of_text`. In a mixture, all files and hub parts must set it."""
+def has_literal_end_of_text(corpus: Corpus) -> bool:
+    """Returns whether the corpus sets `literal_end_of_text`. In a mixture, every part with that key must set it."""
     parts = corpus.parts if isinstance(corpus, MixtureCorpus) else [corpus]
     values = [part.literal_end_of_text for part in parts if isinstance(part, FilesCorpus | HubCorpus)]
     return bool(values) and all(values)

@@ -10,7 +10,7 @@ from pydantic import AfterValidator, Field, model_validator
 from actbench.config.reading.resolve import validate
 from actbench.config.reading.yaml_source import Source, parse_value
 from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 
 FULL = "full"
 # What each mode trains besides the head: biases, the activations' coefficients, and all other weights.
@@ -53,7 +53,7 @@ def _known_mode(mode: str) -> str:
         return mode
     if mode.partition(":")[0] == EXAMPLE.partition(":")[0]:
         raise ValueError(f"'{mode}' does not say how many biases (as in {EXAMPLE})")
-    raise ValueError(f"no mode '{mode}' ({nearest(mode, [*TRAINED, EXAMPLE])})")
+    raise ValueError(f"no mode '{mode}' ({unknown_name_hint(mode, [*TRAINED, EXAMPLE])})")
 
 
 class FinetuneSettings(Section):

@@ -17,10 +17,10 @@ from actbench.activations.custom.execution import COPY
 from actbench.activations.custom.sources import Sources, sources
 from actbench.activations.notation import name_and_options, prefer_built_in
 from actbench.activations.registry import is_import_path
-from actbench.activations.spelling import spelt_as
+from actbench.activations.spelling import canonical_name
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, Selector, layers_text
 from actbench.config.section import numbers_in
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 
 if TYPE_CHECKING:
     from actbench.config.schema import ActivationOptimizer, OptimizerSection, Recipe
@@ -104,7 +104,7 @@ def selected_slots(selector: Selector, slots: Sequence[str]) -> list[str]:
     if slot == POOLER:
         raise BadInput(Problem("only a BERT has a pooler", key="slot", hint=hint))
     if not slot.startswith(LAYER):
-        hint = nearest(slot, [*slots[:1], *slots[n_layers:]])  # one layer as an example, and the pooler
+        hint = unknown_name_hint(slot, [*slots[:1], *slots[n_layers:]])  # one layer as an example, and the pooler
     raise BadInput(Problem(f"there is no slot '{slot}'", key="slot", hint=hint))
 
 
@@ -160,7 +160,7 @@ def spelt_as_in_runs(label: str, activations: Collection[str]) -> str:
     name = re.split(r" *[(#]", label, maxsplit=1)[0]
     if name in map(short_name, activations):
         return label
-    return spelt_as(name, activations) + label.removeprefix(name)
+    return canonical_name(name, activations) + label.removeprefix(name)
 
 
 def activation_in_label(label: str) -> str:

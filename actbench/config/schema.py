@@ -17,7 +17,7 @@ from pydantic import (
     model_validator,
 )
 
-from actbench.config.corpus import CheckpointCorpus, Corpus, PlainCorpus
+from actbench.config.corpus import CheckpointCorpus, Corpus, SingleSourceCorpus
 from actbench.config.identity import recipe_identity
 from actbench.config.model import NO_FEED_FORWARD, ActivationSpec, BertSection, GptSection, Model
 from actbench.config.optimizer import (
@@ -116,7 +116,8 @@ class ValidationSection(Section):
     every_steps: Positive = 100
     """steps between validations"""
     sets: dict[
-        Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_-]{0,30}$")], Annotated[PlainCorpus, BeforeValidator(_files)]
+        Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_-]{0,30}$")],
+        Annotated[SingleSourceCorpus, BeforeValidator(_files)],
     ] = Field(default_factory=dict)
     """additional validation corpora by name, as in `{books: [books/*.txt]}`, evaluated at the same steps"""
 

@@ -116,7 +116,7 @@ def parse_rows[T](path: Path, parse: Callable[[Row], T], tolerance: float = 0, *
         try:
             parsed.append(parse(row))
         except UnknownLabel as error:
-            problems.append(Problem(str(error), row.where, kind="other table"))
+            problems.append(Problem(str(error), row.where, kind="unexpected columns"))
         except KeyError as error:
             problems.append(Problem(row.fault or f"no key {error}", row.where))
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
@@ -140,7 +140,7 @@ def find_columns(row: Row, *choices: Sequence[str]) -> Sequence[str]:
     hint = f"there are: {', '.join(row)[:300]}"
     if len(row) <= 1:
         hint += "; columns are separated by tabs, in a .csv by commas"
-    raise BadInput(Problem(f"no column {', '.join(missing)}", row.where, hint=hint, kind="other table"))
+    raise BadInput(Problem(f"no column {', '.join(missing)}", row.where, hint=hint, kind="unexpected columns"))
 
 
 _SURROGATE = re.compile(r"[\ud800-\udfff]")  # JSON can hold a lone surrogate, such as half of a truncated emoji

@@ -20,7 +20,7 @@ def check_pretraining(run: Run) -> None:
 def check_pretrained(run: Run) -> None:
     """Raises BadInput unless the run is a finished pre-training run."""
     check_pretraining(run)
-    if run.manifest is None:
+    if not run.is_finished:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="finish it with --resume"))
 
 
@@ -37,7 +37,7 @@ def check_keeps_weights(run: Run) -> None:
     """Raises BadInput unless the run is a finished fine-tuning run that kept its weights."""
     if run.kind != "finetune":
         raise BadInput(Problem(f"{run.id} is not a fine-tuned run", hint="fine-tune it with --keep-weights"))
-    if run.manifest is None:
+    if not run.is_finished:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="the same command finishes it"))
-    if WEIGHTS not in run.manifest["files"]:
+    if WEIGHTS not in run.file_hashes:
         raise BadInput(Problem(f"run {run.id} keeps no weights", hint="fine-tune again with --keep-weights"))

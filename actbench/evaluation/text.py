@@ -8,7 +8,7 @@ from typing import NamedTuple, TypedDict
 
 import numpy as np
 
-from actbench.config.corpus import reads_end_literally
+from actbench.config.corpus import has_literal_end_of_text
 from actbench.data import cache
 from actbench.data.corpus.documents import files_source, has_line_rows, unix_lines
 from actbench.data.corpus.source import Source, unless_blank
@@ -228,7 +228,7 @@ class Text:
 def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
     """Returns the strings that stand for the run's end-of-text token in a text; for `literal_end` see Text."""
     if literal_end is None:
-        literal_end = reads_end_literally(run.recipe.corpus)
+        literal_end = has_literal_end_of_text(run.recipe.corpus)
     return () if literal_end else end_marks(load_tokenizer_once(run.file(TOKENIZER)))
 
 

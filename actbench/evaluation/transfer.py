@@ -16,7 +16,7 @@ from actbench.data.tasks.encoding import EncodedExamples
 from actbench.data.tasks.glue import NLI, SUBMITTED, load_tests, read_nli
 from actbench.data.tasks.overlap import TRAINED_ROWS, count_trained
 from actbench.data.tasks.table import labels_of, read_labelled, read_unlabelled
-from actbench.errors import BadInput, Problem, RunFailed, nearest
+from actbench.errors import BadInput, Problem, RunFailed, unknown_name_hint
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of, task_record
 from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
@@ -31,7 +31,7 @@ from actbench.store.schema import MANY_CUT, Summary, data_record
 TestName = Literal["snli", "nli", "squad", "triviaqa", "table"]
 
 INFERENCE = ("snli", "nli")  # sentence pairs with MNLI's labels
-QUESTIONS = ("squad", "triviaqa")  # in SQuAD's format
+QA_TASKS = ("squad", "triviaqa")  # in SQuAD's format
 TABLE = "table"  # has the columns and labels of the user's table that the run was fine-tuned on
 SNLI_ROWS = 9_824  # labelled pairs of SNLI's test set; its development set has more
 
@@ -43,12 +43,12 @@ def read_test(test: str, file: Path) -> tuple[Sequence[Any], Mapping[str, object
         pairs, facts = read_nli(file)
         subset = {"official_rows": SNLI_ROWS, "subset": len(pairs) < SNLI_ROWS} if test == "snli" else {}
         return pairs, {**facts, **subset}
-    if test in QUESTIONS:
+    if test in QA_TASKS:
         questions, facts = squad.read_questions(file, training=False)
         unanswerable = sum(not question.answers for question in questions)
         counts = {"rows": len(questions), "without_answer": unanswerable, "examples_sha256": digest(questions)}
         return questions, {**facts, **counts}
-    raise BadInput(Problem(f"there is no test '{test}'", "--task", hint=nearest(test, get_args(TestName))))
+    raise BadInput(Problem(f"there is no test '{test}'", "--task", hint=unknown_name_hint(test, get_args(TestName))))
 
 
 def _read_table(run: Run, file: Path) -> tuple[Sequence[Any], Mapping[str, object]]:
@@ -74,7 +74,7 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     mismatch = f"{parent.id} was fine-tuned on {learned.name}"
     if learned.labels:
         mismatch += f" ({', '.join(learned.labels)})"
-    if test in QUESTIONS and learned.kind != "spans":
+    if test in QA_TASKS and learned.kind != "spans":
         raise BadInput(Problem(f"{mismatch}; {test} tests question answering", hint="give a run fine-tuned on squad"))
     if test in INFERENCE and learned.labels != NLI:
         message = f"{mismatch}; {test} tests a task with the labels {', '.join(NLI)}"

@@ -124,7 +124,7 @@ def candidate_names(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Ma
         for name in _names_by_stored_code(as_stored, runs, tokens, set_facts):
             # Accept only a run that is finished or has a checkpoint. Any other would restart from scratch, and record
             # a different interval from the one hashed into its name.
-            if Run(runs / name).manifest is not None or RunWriter(runs / name).checkpoint.exists():
+            if Run(runs / name).is_finished or RunWriter(runs / name).checkpoint.exists():
                 return [*names, name]
     return names
 

@@ -14,7 +14,7 @@ def with_stored_positions(recipe: Recipe, folder: Path) -> Recipe:
     a run that keeps all positions, because both train the same weights on the same batches.
     """
     run = Run(folder)
-    has_weights = run.manifest is not None or RunWriter(folder).checkpoint.exists()
+    has_weights = run.is_finished or RunWriter(folder).checkpoint.exists()
     if recipe.start is None or not has_weights:
         return recipe
     stored = run.recipe.context_length

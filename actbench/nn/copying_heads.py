@@ -1,4 +1,4 @@
-"""Attention heads that can copy from the context from the first training step.
+"""Copying heads: one-layer induction heads, which can copy earlier tokens even at initialisation.
 
 Shapes: B batch, H heads, T time, C width of a head.
 """
@@ -13,7 +13,9 @@ from actbench.nn.rotary import Rotary
 def with_copying_heads(
     q: Tensor, k: Tensor, n_copying: int, rotary: Rotary, documents: Tensor | None
 ) -> tuple[Tensor, Tensor]:
-    """Rotates the ordinary heads' queries and keys (B, H, T, C), and shifts the copying heads' keys right by one.
+    """Applies RoPE to the ordinary heads, and shifts the copying heads' keys one position later.
+
+    `q` and `k` have shape (B, H, T, C). `documents` gives each token's document number, with shape (B, T).
 
     In "A B ... A", the key of the first A is then at the position of B. The query of the second A matches that key,
     so the head attends to B, the token that followed A before. Ordinary heads need two layers for this (induction heads

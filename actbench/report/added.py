@@ -17,7 +17,7 @@ def claims_on_added(added: Collection[str], stated: Sequence[Claim], comparison_
     """
     questions = [claim for claim in stated if claim.about == "result" and claim.quantity in BETTER]
     if not questions:
-        models = dict.fromkeys(each.cohort.name for each in comparison_set.pretraining if not each.is_first_look)
+        models = dict.fromkeys(each.cohort.name for each in comparison_set.pretraining if not each.is_short_run)
         questions = [Claim(text="the loss", activation="", model=model) for model in models]
     first_claims = [claims[0] for claims in grouped(questions, lambda claim: claim.model).values()]
     labels = dict.fromkeys(variant.label for cohort in comparison_set.cohorts for variant in cohort.variants)

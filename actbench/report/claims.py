@@ -170,7 +170,7 @@ def claim_text(
     if len(results) == 1 and is_judged:
         brief = " ".join([f"{row.ours}.", *context])
     differences = [each for each in claimed if claim.is_about(each) and training_of(each.variant.first)]
-    retention_notes = tuple(retention_note(each) for each in differences if each.course)
+    retention_notes = tuple(retention_note(each) for each in differences if each.gain_retention)
     has_one_length = len(retention_notes) < len(differences)
     return ClaimText(
         claim.text,

@@ -59,7 +59,7 @@ class ClaimEvidence(NamedTuple):
     def is_tested_by(self, comparison: Comparison) -> bool:
         """Whether the comparison has this claim's activations and model family, and a difference from long runs."""
         difference = comparison.difference
-        if comparison.partner is None or difference is None or difference.mean is None or comparison.is_first_look:
+        if comparison.partner is None or difference is None or difference.mean is None or comparison.is_short_run:
             return False
         tested = comparison.variant.label, comparison.partner.label, comparison.variant.first.recipe.model.family
         return tested == (self.activation, self.against, self.family)

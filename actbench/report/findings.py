@@ -89,7 +89,7 @@ def _estimate(comparison: Comparison) -> str:
     """Describes a checkpoint's difference over fine-tuning seeds, with the settings that a grid search chose."""
     variant, partner, difference = comparison.variant, comparison.partner, comparison.difference
     assert partner and difference and difference.mean is not None
-    chosen = "".join(f" at {choice.chosen.words}" for choice in variant.choices.values() if choice.others)
+    chosen = "".join(f" at {choice.chosen.description}" for choice in variant.choices.values() if choice.others)
     amount = with_interval(difference.mean, difference.interval_95, 1, "+")
     seeds = plural(difference.pairs, "fine-tuning seed")
     return f"On {task_name(comparison)}, {variant.label}{chosen} minus {partner.label} is {amount} points ({seeds})."

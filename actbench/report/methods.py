@@ -75,7 +75,7 @@ def methods(comparison_set: ComparisonSet, grids: Sequence[Sequence[Run]], keys:
 
     `grids` holds the tuning runs of each grid search, and `keys` are the keys that the searches vary.
     """
-    compared = [each.cohort for each in comparison_set.pretraining if each.finding and not each.is_first_look]
+    compared = [each.cohort for each in comparison_set.pretraining if each.finding and not each.is_short_run]
     models = list(dict.fromkeys(compared or [each.cohort for each in comparison_set.pretraining]))
     if not models:
         return None

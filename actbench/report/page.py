@@ -19,9 +19,9 @@ from actbench.analysis.claims import Claim, PlannedMean, Statement, preregistere
 from actbench.analysis.cohorts import ANALYSIS, seed_key, size_with_gelu
 from actbench.analysis.comparisons import Comparison, ComparisonSet, PlannedComparison, compare_runs
 from actbench.analysis.exchange import ShorterRuns
-from actbench.analysis.first_looks import add_first_looks
 from actbench.analysis.labels import label
 from actbench.analysis.scaling import size_trends
+from actbench.analysis.short_runs import link_short_runs
 from actbench.analysis.verdicts import MARGIN
 from actbench.errors import BadInput, strip_control_chars
 from actbench.report.added import claims_on_added, namesake_notes
@@ -142,7 +142,7 @@ def write_report(
     comparison_set = compare_runs(
         runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls, tuning_runs
     )
-    add_first_looks(comparison_set, text.first_looks)
+    link_short_runs(comparison_set, text.first_looks)
     worth = worths(comparison_set, shorter or {})
     contents = Contents(folder, comparison_set, chosen)
     with_results = [run for run in runs if run.kind != ANALYSIS]

@@ -125,7 +125,7 @@ class Contents:
         n_models = len({comparison.cohort for comparison in self.comparison_set.pretraining})
         for comparison in self.comparison_set.pretraining:
             run = comparison.variant.first
-            if coefficients_learn(run) and not has_custom_block(run.recipe.model) and not comparison.is_first_look:
+            if coefficients_learn(run) and not has_custom_block(run.recipe.model) and not comparison.is_short_run:
                 runs.append((comparison.variant.label + (f" in {comparison.cohort.name}" if n_models > 1 else ""), run))
         if not runs:
             return None

@@ -82,9 +82,9 @@ def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) 
         training = training_of(comparison.variant.first)
         if comparison.difference and training:
             steps.setdefault(comparison.cohort.model, []).append(training.steps)
-            if comparison.course:
+            if comparison.gain_retention:
                 retention_notes.append(retention_note(comparison))
-            elif not comparison.is_first_look:
+            elif not comparison.is_short_run:
                 has_one_length = True
     if not steps:
         return []
@@ -98,23 +98,23 @@ def retention_note(comparison: Comparison) -> str:
 
     If the short runs show no significant gain, the note just gives both differences.
     """
-    course, partner = comparison.course, comparison.partner
-    assert course is not None and partner is not None
+    retention, partner = comparison.gain_retention, comparison.partner
+    assert retention is not None and partner is not None
     name, model = comparison.variant.label, comparison.cohort.name
-    early_runs, late = f"In the {course.early_steps:,}-step runs", f"{course.late_steps:,} steps"
-    if course.share is None or course.interval is None:
-        opening = f"{early_runs}, {name} minus {partner.label} is {_nats(course.early)}."
-        return f"{opening} After the {late} of {model}, it is {_nats(course.late)}."
-    early_gain = significant(-(course.early.mean or 0), 3)
+    early_runs, late = f"In the {retention.early_steps:,}-step runs", f"{retention.late_steps:,} steps"
+    if retention.share is None or retention.interval is None:
+        opening = f"{early_runs}, {name} minus {partner.label} is {_nats(retention.early)}."
+        return f"{opening} After the {late} of {model}, it is {_nats(retention.late)}."
+    early_gain = significant(-(retention.early.mean or 0), 3)
     opening = (
         f"{early_runs}, {name}'s loss is {early_gain} nats lower than {partner.label}'s. After the {late} of {model},"
     )
-    ends = [100 * end for end in course.interval]
+    ends = [100 * end for end in retention.interval]
     show = fixed(digits_for(ends, 0))
-    percent, interval = f"{show(100 * course.share)}%", f"95% CI {show(ends[0])}% to {show(ends[1])}%"
-    if course.interval[1] <= 0:
+    percent, interval = f"{show(100 * retention.share)}%", f"95% CI {show(ends[0])}% to {show(ends[1])}%"
+    if retention.interval[1] <= 0:
         return f"{opening} none of that gain remains ({percent}; {interval})."
-    if not 0 <= course.share <= 1:
+    if not 0 <= retention.share <= 1:
         return f"{opening} the gain is {percent} of its early size ({interval})."
     return f"{opening} {percent} of that gain remains ({interval})."
 

@@ -88,7 +88,7 @@ def export(
     if not output.parent.is_dir():
         raise BadInput(Problem("no such folder", str(output)))
     runs = sorted({run.id: run for run in runs}.values(), key=lambda run: run.id)
-    unfinished = [run for run in runs if run.manifest is None and not (studies and run.status == "failed")]
+    unfinished = [run for run in runs if not run.is_finished and not (studies and run.status == "failed")]
     if unfinished:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})") for run in unfinished)
     files: dict[str, Path | bytes] = {}
@@ -149,11 +149,11 @@ def _add(archive: tarfile.TarFile, name: str, content: Path | bytes) -> None:
 
 def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | bytes]:
     """A run's files by their name in the archive: recorded files, the manifest, and figures added later."""
-    names = {*run.file_hashes, "manifest.json" if run.manifest else "failure.json"}
+    names = {*run.file_hashes, "manifest.json" if run.is_finished else "failure.json"}
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
     # Symlinks are skipped only here. A file in the manifest may be a link to another disk, and is still exported.
     names |= {name for name in files_in(run.folder, excluded) if not (run.folder / name).is_symlink()}
-    if run.manifest is None and (run.folder / "metrics.jsonl").is_file():
+    if not run.is_finished and (run.folder / "metrics.jsonl").is_file():
         names.add("metrics.jsonl")
     names -= set(without)
     damaged = set(run.damaged_files()) & names

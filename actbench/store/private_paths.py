@@ -51,7 +51,7 @@ def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
     """
     changed = {}
     for name in RECORDS:
-        if name not in run.file_hashes and (run.manifest or not (run.folder / name).is_file()):
+        if name not in run.file_hashes and (run.is_finished or not (run.folder / name).is_file()):
             continue
         is_yaml = name.endswith(".yaml")
         text = run.file(name).read_text(encoding="utf-8")

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, TypeGuard, get_args
 
-from actbench.errors import BadInput, Problem, did_you_mean, nearest
+from actbench.errors import BadInput, Problem, did_you_mean, unknown_name_hint
 from actbench.store.index import ALIASES, COLUMNS, MISSING, IndexRow, flat
 from actbench.store.run import Status
 from actbench.store.schema import Kind
@@ -84,9 +84,9 @@ class Condition:
         """Returns the condition with its activation name spelt as in the runs, unless a run has the typed spelling."""
         if self.key not in NAME_KEYS or self.text is None or self.text in map(in_file, values):
             return self
-        from actbench.activations.spelling import spelt_as  # slow to import, and most listings do not need it
+        from actbench.activations.spelling import canonical_name  # slow to import, and most listings do not need it
 
-        name = spelt_as(self.text, values)
+        name = canonical_name(self.text, values)
         return self if name == self.text else replace(self, typed=f"'{name}'")
 
     def _check(self, text: str, values: Sequence[Any]) -> None:
@@ -101,7 +101,7 @@ class Condition:
             hint = f"as in {key}{self.sign}{example}, without quotes"
             raise BadInput(Problem(f"'{key}' holds numbers, but '{text}' is not a number", "--where", hint=hint))
         if types == {dict} and not text.startswith("{"):
-            hint = nearest("", {f"{key}.{name}" for value in values for name in value})
+            hint = unknown_name_hint("", {f"{key}.{name}" for value in values for name in value})
             raise BadInput(Problem(f"'{key}' is a section: compare one of its keys", "--where", hint=hint))
         if key in ("activation", "model.activation.name") and text.endswith(")"):
             hint = "as in 'activation=poly_norm and model.activation.order=2'"
@@ -114,9 +114,9 @@ class Condition:
             raise BadInput(Problem(never, "--where", hint=f"the name alone: {in_file(text)}"))
         if types == {bool}:
             if text.lower() not in TRUTH:
-                raise BadInput(Problem(never, "--where", hint=nearest(text, TRUTH)))
+                raise BadInput(Problem(never, "--where", hint=unknown_name_hint(text, TRUTH)))
         elif key in WORDS and text not in WORDS[key]:
-            raise BadInput(Problem(never, "--where", hint=nearest(text, WORDS[key])))
+            raise BadInput(Problem(never, "--where", hint=unknown_name_hint(text, WORDS[key])))
 
 
 def matching(table: Sequence[IndexRow], expression: str) -> list[IndexRow]:

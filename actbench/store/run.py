@@ -72,10 +72,15 @@ class Run:
         return info
 
     @property
+    def is_finished(self) -> bool:
+        """Whether the run has completed. Its manifest is written last, so only a finished run has one."""
+        return self.manifest is not None
+
+    @property
     def manifest(self) -> schema.Manifest | None:
         """manifest.json, or None while the run is not finished. None is not cached: another process may finish it."""
-        is_finished = "_manifest" in vars(self) or (self.folder / "manifest.json").exists()
-        return self._manifest if is_finished else None
+        exists = "_manifest" in vars(self) or (self.folder / "manifest.json").exists()
+        return self._manifest if exists else None
 
     @cached_property
     def _manifest(self) -> schema.Manifest:

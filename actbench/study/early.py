@@ -25,7 +25,7 @@ def verdicts_of_model(graph: Graph, model: str, statements: Sequence[Statement])
     family = _comparison_set(graph, [node for node in nodes if (node.run.folder / "run.json").is_file()], statements)
     claims = [claim_text(claim, family, statements) for claim in _claims_on(graph, model)]
     # The table is provisional while unfinished runs can add tests, because those change the multiple-test correction.
-    n_to_come = sum(len(node.follow_ups) + (node.run.manifest is None) for node in nodes)
+    n_to_come = sum(len(node.follow_ups) + (not node.run.is_finished) for node in nodes)
     table = verdicts_table(family, claims, n_to_come, worth={}, is_last=False)
     long_models = [long for long, short in graph.study.first_looks.items() if short == model]
     if long_models:
@@ -44,7 +44,7 @@ def verdicts_decided_by(task: Task, graph: Graph, under_way: Collection[str], st
     model_nodes = [node for node in graph.nodes if node.model == model]
 
     def is_finished(node: Node) -> bool:
-        return node.best is not None and node.run.id not in under_way and node.run.manifest is not None
+        return node.best is not None and node.run.id not in under_way and node.run.is_finished
 
     decided = []
     for claim in _claims_on(graph, model):
@@ -76,7 +76,7 @@ def _comparison_set(graph: Graph, nodes: Sequence[Node], statements: Sequence[St
     text = StudyText(study.title, study.about, study.all_claims, study.comparisons, tuple(statements))
     control_models = {study.controls.get(node.model) for node in nodes}
     control_nodes = [
-        node for node in graph.nodes if node.model in control_models and node.best is not None and node.run.manifest
+        node for node in graph.nodes if node.model in control_models and node.best is not None and node.run.is_finished
     ]
     runs = graph.compared(node.run for node in (*nodes, *control_nodes))
     tuning_runs = [run for grid in graph.grids for run in grid]

@@ -35,7 +35,7 @@ SMALL_RUN_BYTES = 400_000  # the files of a fine-tuning or evaluation run
 SAME_SIZE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
 ON_HUB = "not downloaded"
 # The sources of a time estimate, from most to least reliable.
-BASES = {
+ESTIMATE_SOURCES = {
     "measured": "based on this machine's finished runs with the same model size and activation.",
     "measured with another activation": "based on this machine's finished runs with the same model size.",
     "unknown": "no comparable run has finished on this machine. Finish a short run, then plan again.",
@@ -51,7 +51,7 @@ class Work(NamedTuple):
     task: str | None
     train_size: object
     epochs: object
-    tune: object
+    tune: object  # which parameters are fine-tuned
 
 
 class Timing(NamedTuple):
@@ -103,18 +103,20 @@ def estimate(graph: Graph, jobs: int = 1, on_hub: Sequence[Job] = ()) -> StudyCo
     `on_hub` holds the runs that are missing from `graph` because their corpus has not been downloaded.
     """
     timings = _timings(graph.runs)
-    groups = status_by_node(graph)
+    groups = status_by_node(graph)  # one for each node, and a last one if the study has approximation fits
     parts: list[Part] = []
-    for node, (first, *lines) in zip(graph.nodes, groups, strict=False):
+    for node, (pretraining, *downstream) in zip(graph.nodes, groups[: len(graph.nodes)], strict=True):
         job = "tuning" if node.run.id in graph.tuning_ids else "pre-training"
-        parts.append({**_pretraining(node, first, timings), "model": node.model, "job": job, "epochs": _epochs(node)})
-        for follow_up, line in zip(node.follow_ups, lines, strict=True):
-            parts.append({**_follow_up(node, follow_up, line, timings), "model": node.model})
+        parts.append(
+            {**_pretraining(node, pretraining, timings), "model": node.model, "job": job, "epochs": _epochs(node)}
+        )
+        for follow_up, progress in zip(node.follow_ups, downstream, strict=True):
+            parts.append({**_follow_up(node, follow_up, progress, timings), "model": node.model})
     parts += _without_corpus(on_hub)
     sizes = {node.model: node.parameters for node in graph.nodes}
     parts.sort(key=lambda part: sizes.get(part["model"], math.inf))
     used = {part["basis"] for part in parts}
-    basis = [f"{name}: {meaning}" for name, meaning in BASES.items() if name in used]
+    basis = [f"{name}: {meaning}" for name, meaning in ESTIMATE_SOURCES.items() if name in used]
     basis += retraining_notes(graph)
     if graph.study.approximation is not None:
         (fits,) = groups[-1]
@@ -151,8 +153,9 @@ def _without_corpus(jobs: Sequence[Job]) -> Iterator[Part]:
     titles = follow_up_titles(follow_up for job in jobs for follow_up in job.follow_ups)
     tuning = {}
     for job in jobs:
-        for point in (job.recipe, *job.points) if job.points else ():
-            tuning[point.model_dump_json(exclude={"seed"})] = point
+        if job.points:  # the job has a grid search
+            for recipe in (job.recipe, *job.points):
+                tuning[recipe.model_dump_json(exclude={"seed"})] = recipe
     planned = [("tuning", recipe) for recipe in tuning.values()]
     planned += [("pre-training", job.recipe) for job in jobs]
     for name, recipe in planned:
@@ -203,15 +206,15 @@ def _hours(parts: Sequence[Part], jobs: int) -> float | None:
     return (sum(seconds) - budgeted + budgeted / jobs) / 3600
 
 
-def _part(line: Progress, runs: int, finished: int) -> Part:
+def _part(progress: Progress, runs: int, finished: int) -> Part:
     """Returns a Part with no remaining cost, for the caller to fill in."""
     return {
-        "title": line.title,
-        "label": line.label,
+        "title": progress.title,
+        "label": progress.label,
         "model": "",
-        "job": line.title.strip(),
+        "job": progress.title.strip(),
         "epochs": None,
-        "state": line.state,
+        "state": progress.state,
         "runs": runs,
         "finished": finished,
         "tokens": 0,
@@ -222,10 +225,10 @@ def _part(line: Progress, runs: int, finished: int) -> Part:
     }
 
 
-def _pretraining(node: Node, line: Progress, timings: Sequence[Timing]) -> Part:
-    if line.state == "finished":
-        return _part(line, runs=1, finished=1)
-    part = _part(line, runs=1, finished=0)
+def _pretraining(node: Node, progress: Progress, timings: Sequence[Timing]) -> Part:
+    if progress.state == "finished":
+        return _part(progress, runs=1, finished=1)
+    part = _part(progress, runs=1, finished=0)
     recipe, parameters = node.plan.recipe, node.plan.model["parameters"]
     if isinstance(node.plan, ImportPlan):
         return {**part, "disk_bytes": BYTES_PER_WEIGHT * parameters, "basis": "imported as it is"}
@@ -235,22 +238,22 @@ def _pretraining(node: Node, line: Progress, timings: Sequence[Timing]) -> Part:
         seconds = 60 * recipe.budget.minutes
         tokens = int(seconds / per_token) if per_token else 0
         return {**part, "tokens": tokens, "seconds": seconds, "once_seconds": seconds, "basis": "its budget"}
-    tokens = ((recipe.total_steps or 0) - line.done) * recipe.tokens_per_step
+    tokens = ((recipe.total_steps or 0) - progress.done) * recipe.tokens_per_step
     return {**part, "tokens": tokens, "seconds": None if per_token is None else tokens * per_token, "basis": basis}
 
 
-def _follow_up(node: Node, follow_up: FollowUp, line: Progress, timings: Sequence[Timing]) -> Part:
+def _follow_up(node: Node, follow_up: FollowUp, progress: Progress, timings: Sequence[Timing]) -> Part:
     expected = expected_runs(follow_up, node.plan.recipe)
-    part = _part(line, runs=len(expected), finished=line.done)
-    to_do = len(expected) - line.done
+    part = _part(progress, runs=len(expected), finished=progress.done)
+    to_do = len(expected) - progress.done
     if not to_do:
         return part
-    times, bases = zip(*(_seconds(node, timings, run) for run in dict.fromkeys(expected)), strict=True)
+    times, sources = zip(*(_seconds(node, timings, run) for run in dict.fromkeys(expected)), strict=True)
     size = SMALL_RUN_BYTES
     if follow_up.keeps_weights:
         size += BYTES_PER_WEIGHT * node.plan.model["parameters"]
     seconds = None if None in times else to_do * fmean(times)
-    least_reliable = max(bases, key=list(BASES).index)
+    least_reliable = max(sources, key=list(ESTIMATE_SOURCES).index)  # the least reliable is listed last
     return {**part, "seconds": seconds, "disk_bytes": to_do * size, "basis": least_reliable}
 
 
@@ -283,7 +286,7 @@ def _timing(run: Run) -> Timing:
 def _seconds(node: Node, timings: Sequence[Timing], run: ExpectedRun) -> tuple[float | None, str]:
     """Estimates a run's time as the median over finished runs with the same `Work` and the same model size.
 
-    Returns the time, which is per token for pre-training, and the key in `BASES` that says how it was estimated.
+    Returns the time, which is per token for pre-training, and its source, a key of `ESTIMATE_SOURCES`.
     """
     hardware, flops = node.plan.hardware, node.plan.model["flops_per_token"]
     work = _work(hardware.device, run.kind, run.task, run.settings.model_dump() if run.settings else {})

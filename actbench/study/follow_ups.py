@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal, NamedTuple, Self
 
 from pydantic import Discriminator, Field, Tag, model_validator
 
-from actbench.activations.spelling import spelt_as
+from actbench.activations.spelling import canonical_name
 from actbench.analysis.quantities import text_name
 from actbench.analysis.suites import TEXTS
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
@@ -32,7 +32,7 @@ from actbench.evaluation.evaluate import Evaluation
 from actbench.evaluation.inspection.measurements import SEQUENCES, Analysis, plan_analysis
 from actbench.evaluation.load import recipe_of
 from actbench.evaluation.perplexity import plan_perplexity
-from actbench.evaluation.transfer import QUESTIONS, TABLE, TestName, plan_transfer, read_test
+from actbench.evaluation.transfer import QA_TASKS, TABLE, TestName, plan_transfer, read_test
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
 from actbench.legacy.compat import turns_clipping_off
 from actbench.messages import log, muted
@@ -58,11 +58,11 @@ class TransferTest(Section):
     task: TestName
     data: PathText  # a file, relative to the working folder
 
-    def follows(self, task: str) -> bool:
+    def applies_to(self, task: str) -> bool:
         """Whether this test applies to runs fine-tuned on `task`."""
         if self.task == TABLE:
             return task not in BUILT_IN
-        return task in squad.TASKS if self.task in QUESTIONS else task == "mnli"
+        return task in squad.TASKS if self.task in QA_TASKS else task == "mnli"
 
 
 class BaseFollowUp(Section):
@@ -98,10 +98,10 @@ class FinetuneFollowUp(BaseFollowUp):
     seeds: Annotated[Several[Seed], Field(min_length=1)]
     """fine-tuning seeds; each determines the subset of training examples, their order and the head's initial weights"""
     draws: Literal["shared", "per_pair"] | None = None
-    """how the random subsets of the training examples are chosen. `per_pair` adds 1000 times the pre-training seed to
-    `seeds`, so each pair gets [its own subsets](studies.md#downstream-jobs). `shared`: all pairs get the same subsets.
-    null: `per_pair` if there is a `train_size` and the study has several pre-training seeds, unless the study already
-    has runs on shared subsets"""
+    """how the random subsets of the training examples are chosen. `per_pair`: each pair gets
+    [its own subsets](studies.md#downstream-jobs), with the fine-tuning seed `seed + 1000 × pre-training seed`.
+    `shared`: all pairs get the same subsets. null: `per_pair` if the study has a `train_size` and several pre-training
+    seeds. A study that already has runs on shared subsets keeps them"""
     data: PathText | None = None
     """the folder of the task data, relative to the working folder; null or `hub` downloads the data. Not for
     `probes`"""
@@ -116,15 +116,15 @@ class FinetuneFollowUp(BaseFollowUp):
     @model_validator(mode="after")
     def _check(self) -> FinetuneFollowUp:
         for test in self.transfer:
-            if not any(map(test.follows, self.task_names)):
-                needed = "finetune: squad or squad_v2" if test.task in QUESTIONS else "mnli among its tasks"
+            if not any(map(test.applies_to, self.task_names)):
+                needed = "finetune: squad or squad_v2" if test.task in QA_TASKS else "mnli among its tasks"
                 if test.task == TABLE:
                     needed = "finetune: table"
                 raise ValueError(f"transfer to {test.task} needs {needed}")
         if self.transfer and self.grid.axes:
             raise ValueError("transfer cannot be combined with a grid: put the chosen values under settings")
         if self.grid.axes and self.settings.protocol == "official":
-            raise ValueError("a grid would be tuned on the set that is reported: remove it, or use protocol raft")
+            raise ValueError("a grid search would select on the test data: remove the grid, or use protocol raft")
         if self.finetune == "probes" and self.data is not None:
             raise ValueError("probes are built in: data is for glue")
         return self
@@ -140,7 +140,7 @@ class FinetuneFollowUp(BaseFollowUp):
 
     @property
     def has_colliding_seeds(self) -> bool:
-        """Whether `seeds_for` could give the same fine-tuning seed to two pairs, although `draws` forbids that."""
+        """Whether `seeds_for` could give the same fine-tuning seed to two pairs under `draws: per_pair`."""
         remainders = {seed % SEEDS_PER_PAIR for seed in self.seeds}
         return self.draws == "per_pair" and len(remainders) < len(set(self.seeds))
 
@@ -165,7 +165,7 @@ class FinetuneFollowUp(BaseFollowUp):
         return self.settings.keep_weights or bool(self.transfer)
 
 
-class LabelsFollowUp(FinetuneFollowUp):
+class ClassificationFollowUp(FinetuneFollowUp):
     """Fine-tunes on classification or regression: built-in synthetic tasks (`probes`) or GLUE's TSV files (`glue`)."""
 
     finetune: Literal["probes", "glue"]
@@ -175,7 +175,8 @@ class LabelsFollowUp(FinetuneFollowUp):
     @property
     def task_names(self) -> list[str]:
         known = KNOWN_TASKS[self.finetune]
-        return glue.expand(spelt_as(name, [*known, *glue.GROUPS]) for name in self.tasks or known)
+        names = [canonical_name(name, [*known, *glue.GROUPS]) for name in self.tasks or known]
+        return glue.expand(names)  # replaces "all" and "raft" with their tasks
 
     @property
     def suite(self) -> str:
@@ -200,7 +201,7 @@ class SquadFollowUp(FinetuneFollowUp):
     grid: SquadGrid = SquadGrid()
 
 
-AnyFinetuning = LabelsFollowUp | TableFollowUp | SquadFollowUp
+AnyFinetuning = ClassificationFollowUp | TableFollowUp | SquadFollowUp
 
 
 class TextFollowUp(BaseFollowUp):
@@ -217,7 +218,7 @@ class TextFollowUp(BaseFollowUp):
         return [self.corpus] if isinstance(self.corpus, str) else list(self.corpus)
 
 
-class EvaluateFollowUp(TextFollowUp):
+class PerplexityFollowUp(TextFollowUp):
     """Measures each model's perplexity on the corpus."""
 
     eval: Literal["perplexity"]
@@ -284,10 +285,10 @@ def _kind(data: Any) -> str | None:
 
 
 FollowUp = Annotated[
-    Annotated[LabelsFollowUp, Tag("labels")]
+    Annotated[ClassificationFollowUp, Tag("labels")]
     | Annotated[TableFollowUp, Tag("own-table")]
     | Annotated[SquadFollowUp, Tag("questions")]
-    | Annotated[EvaluateFollowUp, Tag("evaluation")]
+    | Annotated[PerplexityFollowUp, Tag("evaluation")]
     | Annotated[ZeroShotFollowUp, Tag("zero-shot")]
     | Annotated[AnalyzeFollowUp, Tag("analysis")],
     Discriminator(
@@ -304,22 +305,22 @@ def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[Fin
 
     The transfer tests of a fine-tuning run are planned only once that run is finished.
     """
-    if isinstance(follow_up, EvaluateFollowUp):
+    if isinstance(follow_up, PerplexityFollowUp):
         return [plan_perplexity(parent, follow_up.files, runs)]
     if isinstance(follow_up, AnalyzeFollowUp):
         return [plan_analysis(parent, follow_up.analyze, follow_up.files, runs, follow_up.sequences)]
     if isinstance(follow_up, ZeroShotFollowUp):
         return plan_zero_shot(parent, _requests(follow_up), runs)
-    plans = plan_tuned_runs(parent, follow_up, runs)
+    plans = plan_finetuning_runs(parent, follow_up, runs)
     tests = []
     for plan in plans:
         for test in follow_up.transfer:
-            if test.follows(plan.data.task.name) and plan.run.manifest is not None:
+            if test.applies_to(plan.data.task.name) and plan.run.is_finished:
                 tests.append(plan_transfer(plan.run, test.task, Path(test.data), runs))
     return [*plans, *tests]
 
 
-def plan_tuned_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> list[FinetunePlan]:
+def plan_finetuning_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> list[FinetunePlan]:
     """Plans a job's fine-tuning runs, without its transfer tests. Raises the same BadInput as `plan_finetuning`."""
     tasks, seeds = _load_tasks(follow_up, recipe_of(parent)), follow_up.seeds_for(parent.seed)
     settings = follow_up.settings.model_copy(update={"keep_weights": follow_up.keeps_weights})
@@ -339,7 +340,7 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
 
     The list is empty if the job is skipped, or if its `tune` mode needs activation coefficients and the model has none.
     """
-    if isinstance(follow_up, EvaluateFollowUp):
+    if isinstance(follow_up, PerplexityFollowUp):
         return [ExpectedRun("evaluate")]
     if isinstance(follow_up, AnalyzeFollowUp):
         return [ExpectedRun("analyze")]
@@ -355,7 +356,7 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
     tests = []
     for name in names:
         for test in follow_up.transfer:
-            if test.follows(name):
+            if test.applies_to(name):
                 tests.append(ExpectedRun("evaluate", f"{name} to {test.task}"))
     return [*tuned, *tests] * len(set(follow_up.seeds))
 
@@ -399,7 +400,7 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
 def announce(follow_up: FollowUp, runs: Path, recipes: Sequence[Recipe]) -> None:
     """Logs the choices made for the user: how a table was parsed, and whether gradient clipping is off.
 
-    Clipping is turned off where that is needed to match stored runs.
+    If a model's existing runs were fine-tuned without gradient clipping, its new runs are too.
     """
     if isinstance(follow_up, TableFollowUp):
         describe_table(_table(follow_up))

@@ -30,8 +30,8 @@ from actbench.store import Run
 from actbench.store.index import flat
 from actbench.study.file import LoadedStudy, load_study
 from actbench.study.follow_ups import (
-    EvaluateFollowUp,
     FollowUp,
+    PerplexityFollowUp,
     announce,
     check_data,
     expected_runs,
@@ -98,7 +98,7 @@ class Graph:
 
     def shorter_runs(self) -> ShorterRuns:
         """The baseline's finished runs on a smaller budget, by the id of the corresponding full-budget run."""
-        return {node.shortens.run.id: node.run for node in self.nodes if node.shortens and node.run.manifest}
+        return {node.shortens.run.id: node.run for node in self.nodes if node.shortens and node.run.is_finished}
 
     @property
     def folder(self) -> Path:
@@ -216,14 +216,14 @@ class Graph:
                 continue
             run = node.run
             runs[run.id] = run
-            if run.manifest is not None:
+            if run.is_finished:
                 for follow_up in node.follow_ups:
                     runs |= {child.id: child for child in self.follow_up_runs(node, follow_up)}
         return list(runs.values())
 
     def finished(self) -> list[Run]:
         """All finished runs, with downstream runs after their parents."""
-        return [run for run in self.known() if run.manifest is not None]
+        return [run for run in self.known() if run.is_finished]
 
     def failed(self) -> dict[str, str]:
         """The reason for each failure, by run id. A diverged tuning run does not count if another point was chosen."""
@@ -237,12 +237,12 @@ class Graph:
         """
 
         def is_pending(run: Run) -> bool:
-            return run.manifest is None and (retry or run.status != "failed")
+            return not run.is_finished and (retry or run.status != "failed")
 
         run = node.run
         if node.best is None or (run.id in self.tuning_ids and run.diverged):
             return []
-        if run.manifest is None:
+        if not run.is_finished:
             verb = "import" if isinstance(node.plan, ImportPlan) else "pretrain"
             return [Task(f"{verb} {run.id}", (run.id,), recipe=node.plan.recipe)] if is_pending(run) else []
         tasks = []
@@ -296,14 +296,14 @@ def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph
         try:
             plans = [prepare(point) for point in points]
             tuning_plans = [prepare(_for_tuning(point)) for point in points] if job.points else []
-            if not any(Run(plan.folder).manifest for plan in plans):
+            if not any(Run(plan.folder).is_finished for plan in plans):
                 check_comparable(recipe.model)
         except Unreachable:
             raise
         except BadInput as error:
             problems += error.problems
             continue
-        if recipe.hardware.nodes > 1 and Run(plans[0].folder).manifest is None:
+        if recipe.hardware.nodes > 1 and not Run(plans[0].folder).is_finished:
             hint = "train this run by torchrun or srun; the study then finds it finished"
             problems.append(Problem("a study gives each run one node", key="hardware.nodes", hint=hint))
         for plan in tuning_plans:
@@ -379,7 +379,7 @@ def _missing_data(follow_up: FollowUp, recipe: Recipe, place: str, key: str) -> 
 
     def located(problem: Problem) -> Problem:
         message = f"{problem.where}: {problem.message}" if problem.where else problem.message
-        if isinstance(follow_up, EvaluateFollowUp) and follow_up.files and not any(map(glob, follow_up.files)):
+        if isinstance(follow_up, PerplexityFollowUp) and follow_up.files and not any(map(glob, follow_up.files)):
             message += "; --data perplexity=DIR names the folder of the corpora"
         return Problem(message, place, key, problem.hint)
 

@@ -24,7 +24,7 @@ class Grid:
     def best(self) -> int | None:
         """The index of the point with the lowest validation loss; None until every run has finished or diverged."""
         runs = list(map(Run, self.tuning_runs))
-        losses = {point: run.summary["validation_loss"] for point, run in enumerate(runs) if run.manifest is not None}
+        losses = {point: run.summary["validation_loss"] for point, run in enumerate(runs) if run.is_finished}
         ended = all(point in losses or run.diverged for point, run in enumerate(runs))
         return min(losses, key=lambda point: losses[point]) if ended and losses else None
 
@@ -59,5 +59,5 @@ class Grid:
             return None
         losses = {}
         for lr, run in zip(self.lrs, map(Run, self.tuning_runs), strict=True):
-            losses[lr] = run.summary["validation_loss"] if run.manifest else None
+            losses[lr] = run.summary["validation_loss"] if run.is_finished else None
         return vertex_lr(losses)

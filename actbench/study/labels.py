@@ -14,9 +14,9 @@ from actbench.config.placement import as_recorded
 from actbench.store import identity_hash
 from actbench.store.index import flat
 from actbench.study.follow_ups import (
+    ClassificationFollowUp,
     FinetuneFollowUp,
     FollowUp,
-    LabelsFollowUp,
     TableFollowUp,
     TextFollowUp,
     ZeroShotFollowUp,
@@ -84,7 +84,7 @@ def _recipe_words(recipe: Recipe) -> dict[str, str]:
 def _follow_up_words(follow_up: FollowUp) -> dict[str, str]:
     """Returns the words for a job's title: its tasks, its settings, then all other keys. Paths become file names."""
     words = {}
-    if isinstance(follow_up, LabelsFollowUp | ZeroShotFollowUp):
+    if isinstance(follow_up, ClassificationFollowUp | ZeroShotFollowUp):
         names = follow_up.task_names
         words["tasks"] = f"({', '.join(names)})" if len(names) <= MAX_TASKS else f"({len(names)} tasks)"
     special = {"finetune", "eval", "analyze", "tasks", "transfer", "corpus", "data"}

@@ -39,7 +39,7 @@ def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
     required = set()
     for corpus, corpus_plans in grouped(plans, lambda plan: plan.tokens.hash).items():
         runs = [Run(plan.folder) for plan in corpus_plans]
-        corpora = {run: run.info["data"]["hash"] if run.manifest else corpus for run in runs}
+        corpora = {run: run.info["data"]["hash"] if run.is_finished else corpus for run in runs}
         if len(set(corpora.values())) > 1:
             required.add(corpus)
             others = [run for run in runs if corpora[run] != corpus]
@@ -73,9 +73,9 @@ def check_device(graph: Graph) -> None:
         compared, lambda plan: (plan.recipe.name, plan.recipe.model.d_model)
     ).items():
         runs = [Run(plan.folder) for plan in model_plans]
-        used = {run.info["hardware"]["device"] for run in runs if run.manifest}
+        used = {run.info["hardware"]["device"] for run in runs if run.is_finished}
         here = model_plans[0].hardware.device
-        if not used or here in used or all(run.manifest or run.diverged for run in runs):
+        if not used or here in used or all(run.is_finished or run.diverged for run in runs):
             continue
         there = min(used)
         message = f"{model} has finished runs from {there}, which cannot be paired with new runs on {here}"
@@ -115,14 +115,14 @@ class PrecisionReferences:
                 continue
             model = _precision_key(node)
             self._offer(node.run, (model, None))
-            for follow_up in node.follow_ups if node.run.manifest else ():
+            for follow_up in node.follow_ups if node.run.is_finished else ():
                 for run in graph.follow_up_runs(node, follow_up):
                     self._offer(run, (model, follow_up))
 
     def _offer(self, run: Run, kind: tuple[str, FollowUp | None]) -> None:
         """Remembers the first finished run of each kind or, failing that, the first run that has started."""
         earlier = self._by_kind.get(kind)
-        if earlier is None or (run.manifest and not earlier.manifest):
+        if earlier is None or (run.is_finished and not earlier.is_finished):
             with suppress(BadInput):  # the run has not started
                 if "hardware" in run.info:
                     self._by_kind[kind] = run

@@ -12,15 +12,15 @@ from pathlib import Path
 
 from actbench.activations import has_coefficients
 from actbench.analysis.claims import Claim
-from actbench.analysis.first_looks import FOLLOW_THE_LENGTH
 from actbench.analysis.labels import activation_label, usual_partner, with_attention
+from actbench.analysis.short_runs import LENGTH_DEPENDENT_KEYS
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
 from actbench.config.optimizer import LR_KEY
 from actbench.config.placement import activation_in_label, short_name
-from actbench.errors import BadInput, nearest
+from actbench.errors import BadInput, unknown_name_hint
 from actbench.files import why_no_folder
 from actbench.store.index import changes
 from actbench.study.follow_ups import (
@@ -84,7 +84,7 @@ class _PlannedRuns:
         variants: set[str] = set()
         for model in models:
             variants.update(self._seeds[model])
-        return nearest(_variant_of(activation), sorted(variants))
+        return unknown_name_hint(_variant_of(activation), sorted(variants))
 
 
 def _variant_of(label: str) -> str:
@@ -136,7 +136,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]], *, is_comp
 def _baselines_problems(study: Study, runs: _PlannedRuns) -> Problems:
     for model, baseline in study.baselines.items():
         if model not in runs.models:
-            yield f"baselines.{model}", f"no run has the model '{model}'", nearest(model, runs.models)
+            yield f"baselines.{model}", f"no run has the model '{model}'", unknown_name_hint(model, runs.models)
         elif not runs.seeds(model, baseline):
             yield f"baselines.{model}", f"no run of {model} has '{baseline}'", runs.suggest(baseline, [model])
 
@@ -147,7 +147,7 @@ def _shorter_problems(heading: str, noun: str, pairs: dict[str, str], study: Stu
         key, baseline = f"{heading}.{model}", study.baseline_of(model)
         unknown = [name for name in (model, shorter) if name not in runs.models]
         if unknown:
-            yield key, f"no run has the model '{unknown[0]}'", nearest(unknown[0], runs.models)
+            yield key, f"no run has the model '{unknown[0]}'", unknown_name_hint(unknown[0], runs.models)
         elif shorter == model:
             yield key, f"a model cannot be its own {noun}", "give the shorter runs another name"
         elif not runs.seeds(model, baseline) & runs.seeds(shorter, baseline):
@@ -180,7 +180,7 @@ def _first_looks_problems(study: Study, recipes: Sequence[Recipe]) -> Problems:
 def _keys_besides_length(short: Recipe, long: Recipe) -> list[str]:
     """Returns the keys in which two recipes differ, ignoring training length, activation and bookkeeping."""
     keys = changes(short.model_dump(mode="json"), long.model_dump(mode="json"))
-    ignored = (*FOLLOW_THE_LENGTH, *NON_MODEL_KEYS)
+    ignored = (*LENGTH_DEPENDENT_KEYS, *NON_MODEL_KEYS)
     return [key for key in keys if not key.startswith(ignored) and key != "model.attention"]
 
 
@@ -255,7 +255,7 @@ def _missing_data(follow_up: FinetuneFollowUp, key: str) -> Problems:
     known = KNOWN_TASKS[follow_up.finetune]
     for name in follow_up.task_names:
         if name not in known:
-            yield f"{key}.tasks", f"unknown task '{name}'", nearest(name, known)
+            yield f"{key}.tasks", f"unknown task '{name}'", unknown_name_hint(name, known)
     if follow_up.data is not None and follow_up.data != HUB and not Path(follow_up.data).is_dir():
         yield f"{key}.data", f"{why_no_folder(follow_up.data)}: {follow_up.data}", ""
 
@@ -345,7 +345,7 @@ def _claim_problems(claim: Claim, key: str, study: Study, runs: _PlannedRuns) ->
         yield f"{key}.activation", message, runs.suggest(claim.activation, runs.models)
     if claim.model is not None and claim.model not in runs.models:
         message = f"no run has the claim's model, '{claim.model}'"
-        yield f"{key}.model", message, nearest(claim.model, sorted(runs.models))
+        yield f"{key}.model", message, unknown_name_hint(claim.model, sorted(runs.models))
     baselines = map(study.baseline_of, [claim.model] if claim.model else runs.models)
     if claim.about == "result" and claim.activation in baselines:
         yield f"{key}.activation", f"'{claim.activation}' is the baseline itself", ""

@@ -93,9 +93,9 @@ def write_report_of(record: StudyRecord, folder: Path) -> tuple[Table | None, in
     If no compared run is finished, nothing is written and the table is None.
     """
     started = {run.id: run for run in started_runs(record, folder, record.all_ids)}
-    n_finished = sum(run.manifest is not None for run in started.values())
+    n_finished = sum(run.is_finished for run in started.values())
     compared = [started[name] for name in record.runs if name in started]
-    if all(run.manifest is None for run in compared):
+    if not any(run.is_finished for run in compared):
         return None, n_finished
     log.info(f"writing {folder / 'report.html'}")
     files = without_folders(dict(record.text.files), record.working_folder_from(folder))
@@ -103,6 +103,6 @@ def write_report_of(record: StudyRecord, folder: Path) -> tuple[Table | None, in
     baseline = Baselines(record.baseline, record.baselines) if record.baselines else record.baseline
     grids = [[started[name] for name in grid] for grid in record.grids if started.keys() >= set(grid)]
     shorter = {
-        full: started[name] for full, name in record.shorter.items() if name in started and started[name].manifest
+        full: started[name] for full, name in record.shorter.items() if name in started and started[name].is_finished
     }
     return write_report(folder, text, compared, baseline, record.chosen, record.fits, grids, shorter), n_finished

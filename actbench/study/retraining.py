@@ -27,7 +27,7 @@ def retraining_notes(graph: Graph) -> list[str]:
     counts: Counter[tuple[str, tuple[str, ...], bool]] = Counter()
     for node in graph.nodes:
         plan = node.plan
-        if not isinstance(plan, Plan) or node.run.manifest is not None:
+        if not isinstance(plan, Plan) or node.run.is_finished:
             continue
         others = set(graph.runs.glob(f"{escape(name_prefix(plan.recipe))}-{HASH}")) - study_folders
         differences = [keys for folder in sorted(others) if (keys := _differing_keys(plan.recipe, Run(folder)))]
@@ -46,7 +46,7 @@ def retraining_notes(graph: Graph) -> list[str]:
 def _differing_keys(recipe: Recipe, run: Run) -> tuple[str, ...]:
     """Returns the keys in which `recipe` differs from the run's recipe; none if the run is unfinished or unreadable."""
     with suppress(BadInput):
-        if run.manifest is not None:
+        if run.is_finished:
             return tuple(changes(_settings(recipe), _settings(run.recipe)))
     return ()
 

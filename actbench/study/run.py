@@ -76,7 +76,7 @@ def check_memory(graph: Graph) -> None:
     """Raises BadInput if the model of an unfinished pre-training run cannot be trained on this machine."""
     for node in graph.nodes:
         for plan in node.plans:
-            if isinstance(plan, Plan) and Run(plan.folder).manifest is None:
+            if isinstance(plan, Plan) and not Run(plan.folder).is_finished:
                 check_model_fits(plan.recipe, plan.hardware, plan.model["parameters"])
 
 
@@ -189,7 +189,7 @@ def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> St
         text = replace(record.text, **{key: getattr(study, key) for key in HOW_IT_IS_SHOWN})
     else:
         study = load_study(location.file, changes).study
-        n_finished = sum(run.manifest is not None for run in started_runs(record, location.folder, record.all_ids))
+        n_finished = sum(run.is_finished for run in started_runs(record, location.folder, record.all_ids))
         means = tuple(mean for mean in record.text.means if any(map(mean.is_claimed_by, study.all_claims)))
         text = _text(study, _statements(study, location.folder, means, n_finished), means)
         text = replace(text, added=record.text.added, files=record.text.files)
@@ -210,7 +210,7 @@ def _report(graph: Graph) -> Outcome:
 
 def _record(graph: Graph) -> StudyRecord:
     study, known = graph.study, graph.known()
-    n_finished = sum(run.manifest is not None for run in known)
+    n_finished = sum(run.is_finished for run in known)
     text = _text(study, _statements(study, graph.folder, graph.claimed_means, n_finished), graph.claimed_means)
     return StudyRecord(
         text=replace(text, added=tuple(graph.added), files=graph.files),

@@ -13,7 +13,7 @@ from pathlib import Path
 from actbench.errors import BadInput
 from actbench.messages import log
 from actbench.report.numbers import duration, plural
-from actbench.store import Run, claim
+from actbench.store import Run, lock_run
 from actbench.study.graph import Graph
 from actbench.study.node import Node
 from actbench.study.pace import Pace, size_of
@@ -104,7 +104,7 @@ class Scheduler:
         for warning in result.warnings:
             self.warn_once(task, warning)
         runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
-        has_failed = any(run.manifest is None for run in runs)
+        has_failed = any(not run.is_finished for run in runs)
         if has_failed:
             summary = self._record_failure(runs, result.reason or "it ended without a result")
         else:
@@ -210,14 +210,14 @@ class Scheduler:
 
     def _record_failure(self, runs: list[Run], reason: str) -> str:
         """Records the reason in the folder of each of a task's runs that has failed, and returns a summary."""
-        failed = [run for run in runs if run.manifest is None]
+        failed = [run for run in runs if not run.is_finished]
         started = [run for run in failed if run.folder.exists()] or failed[:1]
         for run in failed:
             if run not in started:  # the run never started, so the same command tries it again
                 self.unrecorded[run.id] = f"not reached: {reason}"
             elif _failed_at(run.folder) in (None, self.submitted.get(run.id)):  # this attempt has recorded nothing
                 try:
-                    with claim(run.folder) as writer:
+                    with lock_run(run.folder) as writer:
                         writer.fail(reason)
                 except (BadInput, OSError) as error:  # another process trains it, or its folder cannot be written
                     self.unrecorded[run.id] = str(error)

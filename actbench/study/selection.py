@@ -9,7 +9,7 @@ from dataclasses import replace
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.suites import TEXTS
 from actbench.config.placement import activation_in_label, short_name, spelt_as_in_runs
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
 from actbench.study.follow_ups import FollowUp
 from actbench.study.graph import Graph
@@ -77,7 +77,9 @@ def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str],
         wanted.add(name if name in known else short_name(activation_in_label(spelt_as_in_runs(name, in_recipes))))
     if wanted - known:
         message = "not the name of an activation, a recipe or a downstream task in this study"
-        raise BadInput(Problem(message, f"--only {name}", hint=nearest(name, known)) for name in sorted(wanted - known))
+        raise BadInput(
+            Problem(message, f"--only {name}", hint=unknown_name_hint(name, known)) for name in sorted(wanted - known)
+        )
     return wanted & activations, wanted & models, wanted & tasks
 
 

@@ -11,7 +11,7 @@ from actbench.config.schema import BudgetSection, CheckpointSection
 from actbench.errors import BadInput
 from actbench.legacy.compat import has_wrong_mixture_weights, run_names, sibling_runs
 from actbench.messages import log
-from actbench.store import Run, RunWriter, claim
+from actbench.store import Run, RunWriter, lock_run
 from actbench.store.atomic import write_text
 from actbench.store.index import changes
 from actbench.training import checkpoint
@@ -27,7 +27,7 @@ def resume_shorter_run(planned: Plan) -> None:
     A shorter run qualifies if its steps are exactly the first steps of the planned run. The longest such run is used.
     Logs the step at which the planned run resumes, or why it trains from the start.
     """
-    is_started = Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists()
+    is_started = Run(planned.folder).is_finished or RunWriter(planned.folder).checkpoint.exists()
     if is_started or not is_main_process(planned.hardware):
         return
     runs = planned.folder.parent
@@ -49,7 +49,7 @@ def resume_shorter_run(planned: Plan) -> None:
         _log_why_not_resumed([run for run in siblings if run not in shorter], planned)
         return
     run, state = max(states, key=lambda pair: pair[1]["step"])
-    with claim(planned.folder) as writer:
+    with lock_run(planned.folder) as writer:
         fused_dropout = bool(run.info["hardware"].get("fused_dropout"))  # keeps the same kind of dropout masks
         hardware = replace(planned.hardware, fused_dropout=fused_dropout)
         describe_run(replace(planned, hardware=hardware), writer)

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from actbench.config import Recipe
-from actbench.config.corpus import TOLERATED_SHARE
+from actbench.config.corpus import MAX_OVERLAP_FRACTION
 from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe, source_facts
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.training_data import (
@@ -77,11 +77,11 @@ def _with_split_of(run: Run, tokens: TokenData) -> TokenData:
     too. The two splits can differ because, with `max_tokens`, a split depends on the tokenizer.
     """
     share = _held_out_share(run, tokens)
-    if share is None or share <= TOLERATED_SHARE:
+    if share is None or share <= MAX_OVERLAP_FRACTION:
         return tokens
     own = tokens_of(run)
     own_share = trained_share(run, lambda: own.validation, own.hash, is_held_out=True)
-    return own if own_share is not None and own_share <= TOLERATED_SHARE else tokens
+    return own if own_share is not None and own_share <= MAX_OVERLAP_FRACTION else tokens
 
 
 def _held_out_share(run: Run, tokens: TokenData) -> float | None:
@@ -102,7 +102,7 @@ def _check(run: Run, shares: Mapping[str, float | None]) -> None:
     `shares` maps the key of each validation set to the fraction of it that the run was trained on, or None if unknown.
     """
     for key, share in shares.items():
-        if share is not None and share > TOLERATED_SHARE:
+        if share is not None and share > MAX_OVERLAP_FRACTION:
             message = f"{run.id} was trained on {share:.0%} of the validation data"
             hint = "validate on other data, such as a valid.txt beside train.txt; to extend the corpus, use a mixture"
             raise BadInput(Problem(message, key=key, hint=hint))

@@ -182,7 +182,7 @@ def _with_new_batches(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: 
     if recipe.start is None or n_read <= first_sequence(recipe):
         return recipe
     stored = compat.folder_of(recipe, runs, tokens, set_facts)
-    if Run(stored).manifest is None and RunWriter(stored).checkpoint.exists():  # a partly trained run keeps its order
+    if not Run(stored).is_finished and RunWriter(stored).checkpoint.exists():  # a partly trained run keeps its order
         return recipe
     return recipe.model_copy(update={"start": recipe.start.model_copy(update={"skipped_sequences": n_read})})
 

@@ -18,7 +18,7 @@ from actbench.activations.registry import is_built_in
 from actbench.config import Recipe
 from actbench.config.placement import placement, short_name
 from actbench.data.tokens.batches import Batch
-from actbench.errors import BadInput, Diverged, Leaked, Problem, redraws
+from actbench.errors import BadInput, Diverged, Leaked, Problem, stderr_can_redraw
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import accuracy, likelihood
 from actbench.messages import log, muted
@@ -27,7 +27,7 @@ from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
 from actbench.nn.moe.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.nn.size import size
-from actbench.store import Run, RunWriter, claim
+from actbench.store import Run, RunWriter, lock_run
 from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row, ValidationRow
 from actbench.store.schema import SetLoss
 from actbench.training import checkpoint
@@ -62,7 +62,7 @@ def pretrain(planned: Plan, *, resume: bool) -> Run:
     folder = planned.folder
     hardware = planned.hardware
     is_worker = hardware.processes > 1 and bool(launch_variables(hardware))
-    if Run(folder).manifest is not None and not is_worker:
+    if Run(folder).is_finished and not is_worker:
         return _finished(folder)
     if planned.code not in (None, code_hashes(planned.recipe)):
         raise BadInput(Problem(f"the activation's code was edited after {folder.name} was planned", hint="start again"))
@@ -96,8 +96,8 @@ def _pretrain_in_worker(recipe: Recipe, runs: Path, precision: str, resume: bool
 
 def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
     """Locks the run's folder and verifies its checkpoint. Returns False if another process has finished the run."""
-    writer = lock.enter_context(claim(planned.folder))
-    if Run(planned.folder).manifest is not None:
+    writer = lock.enter_context(lock_run(planned.folder))
+    if Run(planned.folder).is_finished:
         return False
     if writer.checkpoint.exists():
         if not resume:
@@ -307,7 +307,7 @@ class Display:
             TextColumn("{task.percentage:>3.0f}%  {task.description}"),
             TimeRemainingColumn(),
         )
-        self.bar = Progress(*columns, console=Console(stderr=True), transient=True, disable=not redraws())
+        self.bar = Progress(*columns, console=Console(stderr=True), transient=True, disable=not stderr_can_redraw())
         self._task = self.bar.add_task("", total=1.0)
         self.bar.update(self._task, completed=progress)
         self._next = progress

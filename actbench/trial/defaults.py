@@ -5,7 +5,7 @@ from pathlib import Path
 
 from actbench.analysis.verdicts import MARGIN
 from actbench.config import load_recipe
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import NOTICE, log
 from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK
 from actbench.trial.request import Trial
@@ -47,7 +47,7 @@ def _with_short_decoder(trial: Trial, optimizer: str | None) -> Trial:
     if optimizer is not None:
         if optimizer.lower() not in SHORT_RECIPES:
             raise BadInput(
-                Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=nearest(optimizer, SHORT_RECIPES))
+                Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=unknown_name_hint(optimizer, SHORT_RECIPES))
             )
         return replace(trial, recipe=SHORT_RECIPES[optimizer.lower()])
     default = replace(trial, recipe=SHORT_RECIPES[DEFAULT_OPTIMIZER])

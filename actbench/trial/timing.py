@@ -152,7 +152,7 @@ def steps_that_fit(
 def seconds_left(trial: Trial, graph: Graph, machine: Machine) -> float:
     """Estimates the time of the unfinished runs of a trial's study."""
     by_model = {recipe.name: _seconds_of_run(trial, index, machine) for index, recipe in enumerate(trial.recipes)}
-    unfinished = [node for node in graph.nodes if node.best is None or node.run.manifest is None]
+    unfinished = [node for node in graph.nodes if node.best is None or not node.run.is_finished]
     return sum(by_model[node.model] for node in unfinished) / machine.jobs
 
 
@@ -173,7 +173,7 @@ def seconds_by_first_setting(trial: Trial, nodes: Sequence[Node], machine: Machi
     """Estimates the time of the unfinished runs in `nodes`. All must use the first setting's model, which is timed."""
     costs = []
     for node in nodes:
-        if node.run.manifest is None and isinstance(node.plan, Plan):
+        if not node.run.is_finished and isinstance(node.plan, Plan):
             steps = _steps_with_validation(node.plan.recipe)
             costs.append(COMPILING_STEPS + COMPILED_SHARE * steps if node.plan.hardware.compiled else steps)
     if not costs:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Collection, Sequence
 from functools import lru_cache
 
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 
 DEFAULT_METRICS = ("val_loss", "val_loss_epoch", "final_val_loss", "val_bpb")  # the first that is logged is used
 TRAINING_LOSSES = ("train_loss", "train_loss_step", "loss_train", "lm_loss", "loss")
@@ -100,5 +100,5 @@ def no_metric(metric: str, names: Collection[str], where: object) -> BadInput:
         names = list(filter(is_held_out, names))
     hint = "found no validation metric such as 'val_loss 3.28'; if there is one, name it with --metric"
     if names:
-        hint = f"name the metric with --metric; {nearest(metric, names)}".rstrip("; ")
+        hint = f"name the metric with --metric; {unknown_name_hint(metric, names)}".rstrip("; ")
     return BadInput(Problem(f"no run has {metric}", str(where), hint=hint))

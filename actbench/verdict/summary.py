@@ -9,11 +9,11 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from actbench.activations.spelling import spelt_as
+from actbench.activations.spelling import canonical_name
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.observations import Metric
 from actbench.analysis.verdicts import ENOUGH_PAIRS, LIMIT, MARGIN, SIGNIFICANT, Direction
-from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
+from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, unknown_name_hint
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
 from actbench.report.sentences import VERDICT, sentence, verdict_facts
 from actbench.report.tables.table import Table, number, text
@@ -157,9 +157,11 @@ def summarise(
     variants = list(grouped(runs, lambda run: run.variant))
     if baseline is None:
         baseline = "gelu" if len(paths) == 1 and "gelu" in variants else variants[0]
-    baseline = spelt_as(baseline, variants)
+    baseline = canonical_name(baseline, variants)
     if baseline not in variants:
-        raise BadInput(Problem(f"no variant is called '{baseline}'", "--baseline", hint=nearest(baseline, variants)))
+        raise BadInput(
+            Problem(f"no variant is called '{baseline}'", "--baseline", hint=unknown_name_hint(baseline, variants))
+        )
     side_files = [run for run in runs if run.is_side_file]
     runs = [run for run in runs if not run.is_side_file]
     measured = metric_named(metric, better)

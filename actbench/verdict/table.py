@@ -14,10 +14,10 @@ from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
-from actbench.activations.spelling import folded, spelt_as
+from actbench.activations.spelling import canonical_name, folded
 from actbench.analysis.cohorts import grouped
 from actbench.data.file_formats import two_columns
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.verdict.formats import AMBIGUOUS, SPLIT_KEYS, ambiguous_number, format_of, read_cells
 from actbench.verdict.names import (
     DEFAULT_METRICS,
@@ -75,7 +75,7 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     naming = list(map(canonical, by.split(","))) if by else [_variant_column(list(rows.values()), baseline)]
     for name in naming:
         if name not in columns:
-            hint = f"name the column of the variants with --by; {nearest(name, columns)}".rstrip("; ")
+            hint = f"name the column of the variants with --by; {unknown_name_hint(name, columns)}".rstrip("; ")
             raise BadInput(Problem(f"no column {name}", str(path), hint=hint))
     seed_column = _seed_column(list(rows.values()))
     for name in (metric, *naming, seed_column, *MODELS):
@@ -257,7 +257,7 @@ def _variant_column(rows: Sequence[Cells], baseline: str | None) -> str:
     varied = [name for name in values if len(values[name]) > 1]
     with_baseline = [name for name in varied if baseline in values[name]]
     if baseline and not with_baseline:
-        with_baseline = [name for name in varied if spelt_as(baseline, values[name]) in values[name]]
+        with_baseline = [name for name in varied if canonical_name(baseline, values[name]) in values[name]]
     usual = [*VARIANTS, *_nested(["activation", "variant"], rows[0]), *NAMES]
     return first_of([*VARIANTS, *with_baseline], with_baseline) or first_of(usual, varied) or VARIANTS[0]
 

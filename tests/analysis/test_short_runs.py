@@ -7,8 +7,8 @@ import pytest
 from scipy import stats
 
 from actbench.analysis.comparisons import compare_runs
-from actbench.analysis.courses import gain_retention
-from actbench.analysis.first_looks import add_first_looks
+from actbench.analysis.gain_retention import gain_retention
+from actbench.analysis.short_runs import link_short_runs
 from actbench.report.short_runs import length_notes
 from support import fake_runs
 
@@ -29,7 +29,7 @@ def notes_on(root, early, late, seeds=6, early_steps=5, early_layers=1):
         losses = {"gelu": [5.0] * seeds, "raf": [5 + gain + noise / 10 for noise in fake_runs.NOISE[:seeds]]}
         runs += fake_runs.over_seeds(root, losses, name=name, layers=layers, steps=steps)
     results = compare_runs(runs, "gelu")
-    add_first_looks(results, {"long": "short"})
+    link_short_runs(results, {"long": "short"})
     return " ".join(length_notes(results.all))
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from actbench.cli.output import readable
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from support import fake_runs
 
 
@@ -20,7 +20,7 @@ def test_a_hint_names_the_nearest_word():
         ("x", [f"name{number}" for number in range(500)], ""),
         ("x" * 1_000_000, ["x" * 1_000_001] * 1000, ""),
     ):
-        assert nearest(word, known) == hint
+        assert unknown_name_hint(word, known) == hint
 
 
 def test_seconds_are_shown_to_a_tenth_unless_they_are_less():

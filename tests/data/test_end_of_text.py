@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from actbench.analysis.cohorts import setup
+from actbench.analysis.cohorts import run_setup
 from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
 from actbench.data.corpus import documents, shards
@@ -81,7 +81,7 @@ def test_the_key_finds_a_run_that_is_older_than_it(decoder, mixed):
 
     older, literal = run_with(), run_with(literal_end_of_text=True)
     assert literal.recipe != older.recipe
-    assert literal.recipe.identity() == older.recipe.identity() and setup(literal) == setup(older)
+    assert literal.recipe.identity() == older.recipe.identity() and run_setup(literal) == run_setup(older)
 
 
 def test_evaluation_and_validation_sets_read_the_tokens_that_the_library_gives(decoder, tiny_recipe, write):

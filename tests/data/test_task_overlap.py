@@ -7,7 +7,7 @@ from actbench.config.table import TableSection
 from actbench.data.tasks.glue import load_glue, read_nli
 from actbench.data.tasks.overlap import without_overlap
 from actbench.data.tasks.table import load_table, read_labelled
-from actbench.study.follow_ups import LabelsFollowUp, SquadFollowUp, TableFollowUp, plan_tuned_runs
+from actbench.study.follow_ups import ClassificationFollowUp, SquadFollowUp, TableFollowUp, plan_finetuning_runs
 from support.faults import refusal
 from support.paths import real_data
 from support.squad_files import asked, file_of, write
@@ -31,12 +31,12 @@ def numbers(examples):
 def test_scored_rows_are_left_out_of_training_and_the_run_has_another_name(encoder, tmp_path, kind):
     data = str(sentences(tmp_path / "sst2", train=range(40), dev=range(30, 50)))
     if kind == "glue":
-        follow_up = LabelsFollowUp(finetune="glue", tasks=["sst2"], data=data, seeds=[0])
+        follow_up = ClassificationFollowUp(finetune="glue", tasks=["sst2"], data=data, seeds=[0])
         whole = load_glue("sst2", tmp_path)
     else:
         follow_up = TableFollowUp(finetune="table", data=data, seeds=[0])
         whole = load_table(follow_up)
-    (plan,) = plan_tuned_runs(encoder, follow_up, tmp_path)
+    (plan,) = plan_finetuning_runs(encoder, follow_up, tmp_path)
     assert numbers(plan.data.train) == set(range(30)) and numbers(plan.data.evaluation["dev"]) == set(range(30, 50))
     facts = plan.data.facts["splits"]["train"]
     assert (facts["rows"], facts["overlapping_rows"]) == (30, 10)
@@ -46,7 +46,7 @@ def test_scored_rows_are_left_out_of_training_and_the_run_has_another_name(encod
 def test_a_scored_question_is_left_out_whatever_its_id(encoder, tmp_path):
     train = [asked(f"t{n}", f"Who is {n}?", ("Ann", 0)) for n in range(8)]
     write(tmp_path, train=file_of(train, "Ann"), dev=file_of([asked("d", "Who is 0?", ("Ann", 0))], "Ann"))
-    (plan,) = plan_tuned_runs(encoder, SquadFollowUp(finetune="squad", data=str(tmp_path), seeds=[0]), tmp_path)
+    (plan,) = plan_finetuning_runs(encoder, SquadFollowUp(finetune="squad", data=str(tmp_path), seeds=[0]), tmp_path)
     assert [question.id for question in plan.data.train] == [f"t{n}" for n in range(1, 8)]
 
 

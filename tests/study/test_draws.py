@@ -4,7 +4,7 @@ import pytest
 
 from actbench.study import Changes, open_study
 from actbench.study.file import load_study
-from actbench.study.follow_ups import plan_tuned_runs
+from actbench.study.follow_ups import plan_finetuning_runs
 from actbench.study.subsets import with_subsets_decided
 from actbench.study.tasks import perform
 from support.faults import refusal
@@ -24,7 +24,7 @@ def test_each_pair_and_its_control_can_have_their_own_examples(tiny_recipe, stud
         for node in graph.nodes:
             if node.run.manifest is None:
                 perform(*graph.next_tasks(node, retry=False), graph.runs)
-            plans += plan_tuned_runs(node.run, *node.follow_ups, graph.runs)
+            plans += plan_finetuning_runs(node.run, *node.follow_ups, graph.runs)
         return plans
 
     def n_draws(plans):

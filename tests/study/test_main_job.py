@@ -11,7 +11,7 @@ import pytest
 from actbench.analysis.comparisons import compare_runs
 from actbench.cli.study import _print_outcome
 from actbench.report.evidence import our_evidence
-from actbench.report.figures.evidence import YOURS, plot_evidence
+from actbench.report.figures.evidence import ORANGE, plot_evidence
 from actbench.report.numbers import millions, with_interval
 from actbench.study import Changes, Graph, load_study, run_study
 from actbench.study.launchers.shared_code import code_key
@@ -136,7 +136,7 @@ def test_the_report_opens_with_the_figure_and_the_readers_runs_in_it(job, tmp_pa
     family = compare_runs(job.graph.finished(), job.graph.study.all_baselines)
     for name, comparisons in {"ours": (), "yours": family.pretraining}.items():
         plot_evidence(our_evidence(), comparisons, tmp_path / f"{name}.svg")
-    ours, yours = ((tmp_path / f"{name}.svg").read_text().count(f"fill: {YOURS}") for name in ("ours", "yours"))
+    ours, yours = ((tmp_path / f"{name}.svg").read_text().count(f"fill: {ORANGE}") for name in ("ours", "yours"))
     assert (ours, yours) == (0, 4 + 1), "a star for each comparison, and one in the legend"
 
 

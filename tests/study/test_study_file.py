@@ -58,7 +58,7 @@ def test_a_meaningless_follow_up_is_refused(problems):
         ({**PROBES, "tasks": ["probe_swop"]}, "did you mean 'probe_swap'?"),
         ({**PROBES, "data": "GLUE"}, "data is for glue"),
         ({**PROBES, "grid": {"lr": []}}, "grid.lr: no values to try"),
-        ({**PROBES, "grid": {"lr": [1e-4]}, "settings": {"protocol": "official"}}, "tuned on the set that is reported"),
+        ({**PROBES, "grid": {"lr": [1e-4]}, "settings": {"protocol": "official"}}, "would select on the test data"),
         ({**PROBES, "settings": {"tune": "activation"}}, "no run has an activation with coefficients (use 'head'"),
         ({**GLUE, "data": "nowhere"}, "no such folder: nowhere"),
         ({**GLUE, "data": "bert.yaml"}, "is a file, not a folder: bert.yaml"),

@@ -7,11 +7,11 @@ from unittest import mock
 
 import pytest
 
-from actbench.store import claim
+from actbench.store import lock_run
 from actbench.store.atomic import write_json
 from actbench.study import Changes, graph, load_study, open_study, tasks
 from actbench.study.estimate import estimate
-from actbench.study.follow_ups import EvaluateFollowUp
+from actbench.study.follow_ups import PerplexityFollowUp
 from actbench.study.labels import follow_up_titles
 from actbench.study.launchers.local import log_name
 from actbench.study.status import status
@@ -91,12 +91,12 @@ def test_the_status_shows_every_state(path, monkeypatch, capfd):
     study = planned(path)
     gelu, raf = (node.run for node in study.nodes)
     assert json.loads(command("study", "status", path, "--json").stdout)["counts"] == {"to do": 2, "waiting": 4}
-    with claim(gelu.folder) as writer:
+    with lock_run(gelu.folder) as writer:
         writer.log({"kind": "train", "step": 3, "seconds": 1.0, "loss": 5.5, "tokens": 9, "tokens_per_second": 128.0})
         line = status(study)[0]
     assert (line.state, line.done, line.total, line.loss, line.seconds_left) == ("running", 3, STEPS, 5.5, 2.0)
     assert status(study)[0].state == "interrupted"
-    with claim(raf.folder) as writer:
+    with lock_run(raf.folder) as writer:
         writer.fail("no room")
     monkeypatch.setattr("actbench.study.record.write_report", mock.Mock())
     monkeypatch.setattr("actbench.cli.study.sleep", lambda seconds: carry_out(path))
@@ -132,7 +132,7 @@ def test_every_follow_up_has_its_own_title_and_a_log_whose_name_needs_no_quotes(
     titles = follow_up_titles(each for job in load_study(Path("raft-text")).jobs for each in job.follow_ups).values()
     assert {"finetune glue bitfit", "finetune squad train_size=100"} <= set(titles)
     for files, labels in (([None, "there/a.txt"], ["", " corpus=a.txt"]), (["a" * 40, "b" * 40], [" #1", " #2"])):
-        follow_ups = [EvaluateFollowUp(eval="perplexity", corpus=file) for file in files]
+        follow_ups = [PerplexityFollowUp(eval="perplexity", corpus=file) for file in files]
         assert list(follow_up_titles(follow_ups).values()) == [f"eval perplexity{label}" for label in labels]
     names = {log_name(tasks.Task(title, ())) for title in (*titles, "a;b", "a/b", "a_b")}
     assert len(names) == len(titles) + 3 and all(re.fullmatch(r"[a-z0-9_.,+=-]+", name) for name in names)

@@ -204,7 +204,10 @@ def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side
 @pytest.mark.parametrize(
     ("caveats", "words"),
     [
-        ({"caveat": NO_INPUT_SCALE}, "Only silu's output scale could be matched"),
+        (
+            {"caveat": NO_INPUT_SCALE},
+            "The output scale of silu was matched to GELU's, but its input scale could not be",
+        ),
         ({"caveat": LARGE_INPUTS}, "could not be fully matched"),
         ({"baseline_caveat": NO_INPUT_SCALE}, "could not be fully matched"),
     ],

@@ -17,7 +17,7 @@ from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
 from actbench.report.page import write_report
-from actbench.store import Run, claim
+from actbench.store import Run, lock_run
 from actbench.study import load_study, open_study, run_study
 from actbench.study.pairing import check_device
 from actbench.study.tasks import perform
@@ -67,7 +67,7 @@ def test_options_are_typed_as_in_a_call():
 
 @pytest.mark.slow
 def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(tiny_recipe, study_file, monkeypatch):
-    monkeypatch.setattr("actbench.cli.try_.redraws", lambda: True)
+    monkeypatch.setattr("actbench.cli.try_.stderr_can_redraw", lambda: True)
     monkeypatch.setenv("FORCE_COLOR", "1")  # rich then draws the live table
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setenv("COLUMNS", "200")  # or a verdict may wrap
@@ -176,7 +176,7 @@ def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe
 def test_a_diverged_run_is_counted_against_the_forms_that_rest_on_it(tiny_recipe, failing, label, standing):
     request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
     graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
-    with claim(graph.nodes[failing].run.folder) as writer:
+    with lock_run(graph.nodes[failing].run.folder) as writer:
         writer.fail("no longer finite", diverged=True)
     run_study(graph, Here(graph.runs))
     _, silu = trial_results(request, graph)

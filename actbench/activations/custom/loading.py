@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from actbench.activations.custom.execution import USER_MODULE, Execution, absolute, execute
 from actbench.activations.custom.isolation import is_installed, isolated
-from actbench.errors import BadInput, Problem, first_line, nearest
+from actbench.errors import BadInput, Problem, first_line, unknown_name_hint
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
@@ -100,7 +100,9 @@ def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activat
     if cls is None:
         candidates = defined or values
         names = [key for key, value in candidates.items() if callable(value)]
-        raise BadInput(Problem(f"{where} has no activation '{name}'", hint=nearest(name, [*names, *registered])))
+        raise BadInput(
+            Problem(f"{where} has no activation '{name}'", hint=unknown_name_hint(name, [*names, *registered]))
+        )
     return cls
 
 

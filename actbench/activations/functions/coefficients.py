@@ -13,7 +13,7 @@ from typing import Annotated
 from pydantic import BaseModel, Field, ValidationError
 
 from actbench.activations.functions.fitting import Version
-from actbench.errors import BadInput, nearest
+from actbench.errors import BadInput, unknown_name_hint
 from actbench.files import read_json, user_path
 
 REFERENCE = re.compile(r"(?P<file>.*\.json)(?::(?P<model>.+))?")
@@ -74,10 +74,10 @@ def read(reference: str) -> tuple[str, list[Entry]]:
     file = match["file"]
     models = load(match["file"])
     if match["model"] is None and len(models) > 1:
-        raise ValueError(f"{file} holds several models: name one as {file}:MODEL ({nearest('', models)})")
+        raise ValueError(f"{file} holds several models: name one as {file}:MODEL ({unknown_name_hint('', models)})")
     model = match["model"] or next(iter(models))
     if model not in models:
-        raise ValueError(f"{file} has no model '{model}' ({nearest(model, models)})")
+        raise ValueError(f"{file} has no model '{model}' ({unknown_name_hint(model, models)})")
     return model, models[model]
 
 
@@ -93,5 +93,5 @@ def matching(reference: str) -> list[str]:
     models = load(file)
     names = [model for model in models if fnmatchcase(model, pattern)]
     if not names:
-        raise ValueError(f"{file} has no model like '{pattern}' ({nearest('', models)})")
+        raise ValueError(f"{file} has no model like '{pattern}' ({unknown_name_hint('', models)})")
     return [f"{file}:{model}" for model in names]

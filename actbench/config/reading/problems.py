@@ -13,7 +13,7 @@ from actbench.activations.constructor import is_gated
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
 from actbench.config.reading.yaml_source import Source, as_mapping, children
-from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest, did_you_mean
+from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest_name, did_you_mean
 
 TAGS = ("family", "source", "finetune", "eval", "analyze")  # the discriminator keys of unions
 
@@ -112,7 +112,7 @@ def _nearest_key(path: Key, known: list[Key]) -> str:
     within_siblings = [key for key in known if key[:-1] in siblings]
     for candidates in (siblings + within_siblings, known):
         by_name = {key[-1]: key for key in reversed(candidates)}  # if several keys share a name, the first wins
-        if close := closest(path[-1], by_name):
+        if close := closest_name(path[-1], by_name):
             return f"did you mean '{'.'.join(by_name[close])}'?"
     return f"known here: {', '.join(key[-1] for key in siblings)}" if siblings else ""
 

@@ -12,7 +12,7 @@ from typing import Any
 import yaml
 
 from actbench.config.shipped import shipped
-from actbench.errors import BadInput, Problem, closest
+from actbench.errors import BadInput, Problem, closest_name
 from actbench.files import read_text
 
 MAX_REPEATS = 100_000  # limit on nodes repeated by aliases: far above any recipe, but stops nested-alias blow-up
@@ -133,9 +133,9 @@ def _other_files(path: Path) -> str:
     beside = []
     if path.parent.is_dir():
         beside = [file.name for file in sorted(path.parent.glob("*.y*ml"))]
-    if close := closest(path.name, beside):
+    if close := closest_name(path.name, beside):
         return f"did you mean '{path.with_name(close)}'?"
-    if close := closest(str(path.with_suffix("")), shipped()):
+    if close := closest_name(str(path.with_suffix("")), shipped()):
         return f"did you mean '{close}'?"
     return f"in that folder: {', '.join(beside)}" if beside else ""
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import chain
 
-from actbench.config.corpus import TOLERATED_SHARE
+from actbench.config.corpus import MAX_OVERLAP_FRACTION
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.corpus.source import Document
 from actbench.data.held_out import Documents, HeldOutText
@@ -29,7 +29,7 @@ def decontaminated(parts: list[ShardedCorpus]) -> list[ShardedCorpus] | None:
     share = held_out.search(_documents(parts, held_out=False), ignore_boilerplate=is_random_split)
     # A random split of one corpus keeps identical documents together. Validation files and mixtures may separate them.
     has_copies = held_out.n_copied_documents > 0 and (len(parts) > 1 or not is_random_split)
-    if share <= TOLERATED_SHARE and not has_copies:
+    if share <= MAX_OVERLAP_FRACTION and not has_copies:
         return None
 
     finding = f"{share:.1%} of the held-out data is in the training data too"

@@ -14,7 +14,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus, reads_end_literally
+from actbench.config.corpus import FilesCorpus, HubCorpus, SingleSourceCorpus, has_literal_end_of_text
 from actbench.data.corpus import builtin
 from actbench.data.corpus.end_marks import split_blocks, split_text
 from actbench.data.corpus.line_rows import as_lines, blank_line
@@ -43,9 +43,9 @@ def unix_lines(blocks: Iterable[str]) -> Iterator[str]:
     yield lines.decode("", final=True)
 
 
-def open_source(corpus: PlainCorpus, marks: Sequence[str] = ()) -> Source:
+def open_source(corpus: SingleSourceCorpus, marks: Sequence[str] = ()) -> Source:
     """Opens a corpus that is not a mixture. Its documents are split at `marks`. Raises BadInput if it is not found."""
-    if reads_end_literally(corpus):
+    if has_literal_end_of_text(corpus):
         marks = ()
     if isinstance(corpus, FilesCorpus):
         return files_source(

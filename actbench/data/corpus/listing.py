@@ -10,7 +10,7 @@ from pathlib import Path
 from actbench.data import cache
 from actbench.data.file_formats import COLUMNS, EXTENSIONS, LONG_SUFFIXES, TEXT, begins_as_json, kind_of
 from actbench.data.tokens.token_files import is_token_file
-from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
+from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, unknown_name_hint
 from actbench.files import COMPRESSED, open_text, unreadable, user_path
 from actbench.messages import log
 
@@ -154,7 +154,7 @@ def _no_match(path: Path, pattern: str, *, suggest: bool) -> Problem:
     siblings = []
     if suggest:
         siblings = [sibling.name for sibling in path.parent.glob("[!.]*")]
-    return Problem("no such file", pattern, "corpus.files", nearest(path.name, siblings))
+    return Problem("no such file", pattern, "corpus.files", unknown_name_hint(path.name, siblings))
 
 
 def without_copies(paths: list[Path]) -> list[Path]:

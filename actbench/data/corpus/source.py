@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from actbench.data import cache
 from actbench.data.corpus.end_marks import has_mark
 from actbench.data.file_formats import Row
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 
 
 class Document(NamedTuple):
@@ -110,7 +110,9 @@ def row_text(row: dict[str, Any], text_field: str, where: str) -> str | None:
     if text_field not in row and text_field.lower() in row:  # a table's columns are named in lower case
         text_field = text_field.lower()
     if text_field not in row:
-        raise BadInput(Problem(f"no field '{text_field}'", where, "corpus.text_field", nearest(text_field, [*row])))
+        raise BadInput(
+            Problem(f"no field '{text_field}'", where, "corpus.text_field", unknown_name_hint(text_field, [*row]))
+        )
     value = row[text_field]
     if value is None:
         return None

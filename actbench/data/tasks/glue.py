@@ -16,7 +16,7 @@ from actbench.data.hub import download
 from actbench.data.tasks.base import Example, Task, TaskData, digest, example_of, file_facts, split_files, task_data
 from actbench.data.tasks.class_names import stored_class_names, with_class_names
 from actbench.data.tasks.labels import parse_number
-from actbench.errors import BadInput, Problem, nearest, rewriting_problems
+from actbench.errors import BadInput, Problem, rewriting_problems, unknown_name_hint
 from actbench.files import no_folder
 
 HUB_DATASET = "nyu-mll/glue"
@@ -155,7 +155,7 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
     cannot be reached. QQP's few malformed rows are skipped and counted in the metadata.
     """
     if name not in TASKS:
-        raise BadInput(Problem(f"GLUE has no task '{name}'", hint=nearest(name, list(TASKS))))
+        raise BadInput(Problem(f"GLUE has no task '{name}'", hint=unknown_name_hint(name, list(TASKS))))
     source = "files"
     tolerance = TOLERANCE if name == "qqp" else 0
     if data is None:
@@ -176,7 +176,7 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
 
 def _suggest_table(problem: Problem) -> Problem:
     """Adds a hint to use `finetune table` if the problem is that the columns or labels are not GLUE's."""
-    if problem.kind != "other table":
+    if problem.kind != "unexpected columns":
         return problem
     hints = (problem.hint, "for your own data, use `finetune table`")
     return replace(problem, hint="; ".join(filter(None, hints)))
@@ -203,7 +203,7 @@ def task_folder(name: str, data: Path) -> Path:
     if not known and holds_splits(data):
         return data
     message = f"no folder {expected} here; task folders found: {', '.join(known) or 'none'}"
-    hint = nearest(expected, [path.name for path in inside]) or f"expected: {_FOLDERS}"
+    hint = unknown_name_hint(expected, [path.name for path in inside]) or f"expected: {_FOLDERS}"
     raise BadInput(Problem(message, str(data), hint=hint))
 
 

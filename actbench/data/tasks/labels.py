@@ -10,7 +10,7 @@ from functools import cached_property
 from statistics import fmean, pstdev
 
 from actbench.config.table import LabelKind
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 
 NUMBER = re.compile(r"[+-]?(\d+[.,]?\d*|[.,]\d+)(e[+-]?\d+)?", re.IGNORECASE)
 THOUSANDS = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")  # or a decimal comma with three digits
@@ -50,7 +50,7 @@ class Labels:
             return (_score(cell) - self.mean) / self.sd
         if _key(text) not in self._indices:
             message = f"the training rows have no label '{text}'"
-            raise BadInput(Problem(message, where, hint=nearest(text, self.classes)))
+            raise BadInput(Problem(message, where, hint=unknown_name_hint(text, self.classes)))
         return float(self._indices[_key(text)])
 
     def written(self, prediction: float) -> str:

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 from actbench.data.file_formats import Row, parse_rows, text_of
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.files import read_object
 from actbench.store.atomic import sha256
 
@@ -236,7 +236,7 @@ def _request_folder(name: str, data: Path) -> Path:
     folder = task_folder(name, data)
     if folder is None:
         known = [path.name for path in (*data.glob("[!.]*"), *data.glob("requests/[!.]*"))]
-        raise BadInput(Problem(f"no folder {name} here", where=str(data), hint=nearest(name, known)))
+        raise BadInput(Problem(f"no folder {name} here", where=str(data), hint=unknown_name_hint(name, known)))
     folders = []
     for path in sorted([folder, *folder.rglob("*")]):
         is_hidden = any(part.startswith(".") for part in path.relative_to(folder).parts)

@@ -12,7 +12,7 @@ from typing import Any
 from actbench.data.file_formats import read_rows, text_of
 from actbench.data.hub import download
 from actbench.data.tasks.base import Answer, Question, Task, TaskData, file_facts, split_files, task_data
-from actbench.errors import BadInput, Problem, bad_file, nearest
+from actbench.errors import BadInput, Problem, bad_file, unknown_name_hint
 from actbench.files import no_folder
 
 TASKS: dict[str, Task] = {name: Task(name, "spans", (), ("f1", "exact_match")) for name in ("squad", "squad_v2")}
@@ -35,7 +35,7 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
     development questions without an answer raise BadInput.
     """
     if name not in TASKS:
-        raise BadInput(Problem(f"SQuAD has no task '{name}'", hint=nearest(name, list(TASKS))))
+        raise BadInput(Problem(f"SQuAD has no task '{name}'", hint=unknown_name_hint(name, list(TASKS))))
     version = next(version for version, task in VERSIONS.items() if task == name)
     files = {split: f"{split}-v{version}.json" for split in OFFICIAL[name]}
     hint = f"give --data DIR (in a study --data {name}=DIR), a folder with {' and '.join(files.values())}"

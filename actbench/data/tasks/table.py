@@ -25,7 +25,7 @@ from actbench.data.tasks.base import (
 )
 from actbench.data.tasks.class_names import stored_class_names, with_class_names
 from actbench.data.tasks.labels import Cell, Labels, check_placeholders, find_labels
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
 
 # The usual names of columns, in the spelling of `_normalised_name`.
@@ -204,7 +204,7 @@ def _infer_column(columns: Collection[str], usual: Sequence[str], role: str, fil
 
 def _given_column(name: str, columns: Sequence[str], file: Path) -> str:
     if name.strip().lower() not in columns:
-        raise BadInput(Problem(f"no column '{name}'", str(file), hint=nearest(name, columns)))
+        raise BadInput(Problem(f"no column '{name}'", str(file), hint=unknown_name_hint(name, columns)))
     return name.strip().lower()
 
 

@@ -25,14 +25,14 @@ import tokenizers
 from tokenizers import Tokenizer
 
 from actbench.config.corpus import (
-    TOLERATED_SHARE,
+    MAX_OVERLAP_FRACTION,
     CheckpointCorpus,
     Corpus,
     FilesCorpus,
     HubCorpus,
     MixtureCorpus,
-    PlainCorpus,
     RecallCorpus,
+    SingleSourceCorpus,
 )
 from actbench.config.schema import Recipe, TokenizerSection
 from actbench.data import cache
@@ -144,7 +144,7 @@ def _check_is_held_out(text: ValidationSet, corpus: TokenData) -> None:
         return str(share_in_training(text.tokens, corpus.train, tokenizing.load(corpus.tokenizer_file)))
 
     share = float(cache.memoized([corpus.hash, text.facts["hash"], "share of a set"], search))
-    if share > TOLERATED_SHARE:
+    if share > MAX_OVERLAP_FRACTION:
         hint = "take it out of the corpus, or hold it out there as a valid.txt beside train.txt"
         raise BadInput(Problem(f"{share:.0%} of this validation set is in the corpus' training data", hint=hint))
 
@@ -328,7 +328,7 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
 def _open(corpus: Corpus, marks: Sequence[str], fraction: float = -math.inf, jobs: int = 1) -> list[ShardedCorpus]:
     """Opens a corpus, or each part of a mixture. Raises BadInput when it cannot be found."""
 
-    def open_part(section: PlainCorpus, key: str, weight: float) -> ShardedCorpus:
+    def open_part(section: SingleSourceCorpus, key: str, weight: float) -> ShardedCorpus:
         with under_key(key):
             source = open_source(section, marks)
         return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs)

@@ -7,7 +7,7 @@ from itertools import pairwise
 import numpy as np
 from tokenizers import Tokenizer, models
 
-from actbench.config.corpus import TOLERATED_SHARE, FilesCorpus
+from actbench.config.corpus import MAX_OVERLAP_FRACTION, FilesCorpus
 from actbench.data import cache
 from actbench.data.corpus.listing import expand
 from actbench.data.corpus.source import Source
@@ -87,7 +87,7 @@ def check_held_out(source: Source, train: FileTokens, validation: FileTokens, to
         return share_in_training(validation, tokens, tokenizer, ignore_boilerplate=not source.held_out)
 
     share = float(cache.memoized([key, "held-out share"], lambda: str(share_in(train))))
-    if share <= TOLERATED_SHARE:
+    if share <= MAX_OVERLAP_FRACTION:
         return
     shares = {}
     for file, (start, stop) in zip(train.files, pairwise(train.bounds), strict=True):

@@ -16,7 +16,7 @@ from typing import Any, cast
 from actbench.data.corpus.end_marks import has_mark
 from actbench.data.tasks.requests import BLIMP, MAIN_METRICS, RequestTask, load_blimp, load_requests, task_folder
 from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, lost_parts
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.kinds import check_decoder
 from actbench.evaluation.load import check_reads_text, start_tokens
@@ -64,7 +64,8 @@ def _find(name: str, data: Path | None, limit: int | None, alone: bool) -> Reque
         if name in LOCAL:
             hint = "give --data DIR, the folder that holds its files, or install actbench with its extra [eval]"
             raise BadInput(Problem(f"{name} is read from request files", "--tasks", hint=hint))
-        hint = f"{nearest(name, LOCAL)}; other tasks come with lm-evaluation-harness, which is actbench's extra [eval]"
+        hint = unknown_name_hint(name, LOCAL)
+        hint += "; other tasks come with lm-evaluation-harness, which is actbench's extra [eval]"
         raise BadInput(Problem(f"unknown task '{name}'", "--tasks", hint=hint))
     from actbench.evaluation.zero_shot.harness import check_name
 
@@ -121,11 +122,11 @@ def _stored_or_renewed(plan: Evaluation, renew: bool) -> Evaluation:
     Once the renewed run is finished, it is always used, even without `renew`.
     """
     renewed = replace(plan, identity={**plan.identity, "renewed": True})
-    if renewed.run.manifest is not None:
+    if renewed.run.is_finished:
         return renewed
     # Some tasks never report bits per byte, so an outdated result is recognised by its lack of `cut_items`, which was
     # added in the same release.
-    if renew and plan.run.manifest is not None and "cut_items" not in plan.run.summary:
+    if renew and plan.run.is_finished and "cut_items" not in plan.run.summary:
         return renewed
     return plan
 

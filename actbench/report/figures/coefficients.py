@@ -99,7 +99,7 @@ def coefficients_table(paths: Sequence[Trajectory]) -> Table:
 
 def _trajectories_of(variant: str, run: Run) -> Iterator[Trajectory]:
     rows = logged_coefficients(run)
-    slots = {slot["name"]: slot for slot in recorded_slots(run)} if run.manifest is not None else {}
+    slots = {slot["name"]: slot for slot in recorded_slots(run)} if run.is_finished else {}
     first_row = next(iter(rows.values()))
     for slot, parameters in first_row.items():
         activation = slots[slot]["activation"] if slot in slots else run.info["recipe"]["model"]["activation"]

@@ -24,7 +24,7 @@ from matplotlib.style import context
 from matplotlib.ticker import MaxNLocator, NullFormatter
 from numpy.typing import NDArray
 
-from actbench.errors import BadInput, Problem, nearest, strip_control_chars
+from actbench.errors import BadInput, Problem, strip_control_chars, unknown_name_hint
 from actbench.report.figures.colours import MUTED
 from actbench.report.spelling import spelled
 from actbench.store.atomic import write_bytes
@@ -66,7 +66,7 @@ def figure_format(path: Path, *, animated: bool = False) -> str:
     if suffix in known:
         return suffix
     problem = f"cannot draw a '.{suffix}' file" if suffix else "the file's suffix must name a format"
-    raise BadInput(Problem(problem, where=str(path), hint=nearest(suffix, known)))
+    raise BadInput(Problem(problem, where=str(path), hint=unknown_name_hint(suffix, known)))
 
 
 @contextlib.contextmanager

@@ -13,9 +13,9 @@ from actbench.report.figures.drawing import PAGE, save, style
 from actbench.report.numbers import count
 
 # The figure has no background, so these colours must be visible on both white and black.
-INK, OURS, OTHERS, YOURS = "#808080", "#3b82f6", "#9aa7b8", "#e8590c"
-SIZE = 11  # font size, large enough to read on a phone
-FILLS = {"adamw": OTHERS, "muon": "none"}  # the fill colour of a dot, by optimiser
+INK, BLUE, GREY, ORANGE = "#808080", "#3b82f6", "#9aa7b8", "#e8590c"
+FONT_SIZE = 11  # large enough to read on a phone
+FILLS = {"adamw": GREY, "muon": "none"}  # the fill colour of a dot, by optimiser
 BREAK, PAPER_AT = 3e6, 7e6  # the papers' models are a thousand times as large as ours, so the axis is broken
 NUDGE = 1.12  # dots of equal model size are shifted by this factor, so that their error bars do not overlap
 
@@ -29,52 +29,60 @@ def plot_evidence(claims: Sequence[ClaimEvidence], comparisons: Sequence[Compari
         _draw_ours(axes, claim)
         for comparison in filter(claim.is_tested_by, comparisons):
             _draw_yours(axes, comparison)
-    panels[0].set_ylabel("Δ loss in nats\n(below 0 is a gain)", color=INK, size=SIZE)
-    panels[1].set_xlabel("parameters", color=INK, size=SIZE)
-    keys = [_key("only the size changes", "s", OURS, OURS), _key("the paper", "D", INK, INK)]
-    keys += [_key("other models, AdamW", "o", OTHERS, OTHERS), _key("other models, Muon", "o", OTHERS, "none")]
+    panels[0].set_ylabel("Δ loss in nats\n(below 0 is a gain)", color=INK, size=FONT_SIZE)
+    panels[1].set_xlabel("parameters", color=INK, size=FONT_SIZE)
+    handles = [
+        _legend_handle("only the size changes", "s", BLUE, BLUE),
+        _legend_handle("the paper", "D", INK, INK),
+    ]
+    handles += [
+        _legend_handle("other models, AdamW", "o", GREY, GREY),
+        _legend_handle("other models, Muon", "o", GREY, "none"),
+    ]
     if comparisons:
-        keys.append(_key("your runs", "*", YOURS, YOURS, size=12))
+        handles.append(_legend_handle("your runs", "*", ORANGE, ORANGE, size=12))
     figure.legend(
-        handles=keys, loc="outside lower center", ncols=3 if comparisons else 2, fontsize=SIZE, labelcolor=INK
+        handles=handles, loc="outside lower center", ncols=3 if comparisons else 2, fontsize=FONT_SIZE, labelcolor=INK
     )
     save(figure, path)
 
 
-def _key(label: str, marker: str, colour: str, fill: str, size: int = 6) -> Line2D:
+def _legend_handle(label: str, marker: str, colour: str, fill: str, size: int = 6) -> Line2D:
     return Line2D([], [], marker=marker, linestyle="", color=colour, markerfacecolor=fill, markersize=size, label=label)
 
 
 def _draw_ours(axes: Axes, claim: ClaimEvidence) -> None:
     axes.axhline(0, color=INK, linewidth=1.2)
-    x = 0.0
+    previous_x = 0.0  # the models are sorted by size
     series = [model for model in claim.models if model.in_size_series]
     for model in claim.models:
         if model in series:
-            axes.vlines(model.parameters, *model.interval, color=OURS, linewidth=1.6, zorder=3)
+            axes.vlines(model.parameters, *model.interval, color=BLUE, linewidth=1.6, zorder=3)
         else:
-            x = max(model.parameters, NUDGE * x)
-            axes.vlines(x, *model.interval, color=OTHERS, linewidth=0.8)
-            axes.plot(x, model.mean, "o", color=OTHERS, markerfacecolor=FILLS[model.optimizer], markersize=4)
+            x = max(model.parameters, NUDGE * previous_x)
+            axes.vlines(x, *model.interval, color=GREY, linewidth=0.8)
+            axes.plot(x, model.mean, "o", color=GREY, markerfacecolor=FILLS[model.optimizer], markersize=4)
+            previous_x = x
     sizes, means = [model.parameters for model in series], [model.mean for model in series]
-    axes.plot(sizes, means, "s-", color=OURS, markersize=5, linewidth=1.4, zorder=3)
+    axes.plot(sizes, means, "s-", color=BLUE, markersize=5, linewidth=1.4, zorder=3)
     ticks = {1e5: "0.1 M", 1e6: "1 M"}
     if claim.paper is not None:
         axes.axvline(BREAK, color=INK, linestyle=":", linewidth=1)
         axes.plot(PAPER_AT, claim.paper.difference, "D", color=INK, markersize=6)
         ticks[PAPER_AT] = count(claim.paper.parameters)
-    axes.set_title(claim.title, color=INK, size=SIZE, loc="center")
+    axes.set_title(claim.title, color=INK, size=FONT_SIZE, loc="center")
     axes.set(xscale="log", xlim=(3e4, 2 * PAPER_AT), facecolor="none")
     axes.set_xticks(list(ticks), list(ticks.values()))
     axes.minorticks_off()
-    axes.tick_params(labelcolor=INK, labelsize=SIZE - 1)
+    axes.tick_params(labelcolor=INK, labelsize=FONT_SIZE - 1)
     axes.grid(color=INK, alpha=0.2)
     axes.spines["bottom"].set_visible(False)
 
 
 def _draw_yours(axes: Axes, comparison: Comparison) -> None:
-    difference, x = comparison.difference, comparison.cohort.parameters / NUDGE**2
+    difference = comparison.difference
+    x = comparison.cohort.parameters / NUDGE**2  # to the left of our own dot for that model
     assert difference is not None and difference.mean is not None
     if difference.interval:
-        axes.vlines(x, *difference.interval, color=YOURS, linewidth=1.4)
-    axes.plot(x, difference.mean, "*", color=YOURS, markersize=12, zorder=4)
+        axes.vlines(x, *difference.interval, color=ORANGE, linewidth=1.4)
+    axes.plot(x, difference.mean, "*", color=ORANGE, markersize=12, zorder=4)

@@ -190,8 +190,8 @@ def plot_curves(
         lines = []
         for name, variant in variants.items():
             of_variant = (*variant.runs.values(), *variant.repeats)
-            finished = [run for run in of_variant if run.manifest]
-            unfinished = [run for run in of_variant if not run.manifest]
+            finished = [run for run in of_variant if run.is_finished]
+            unfinished = [run for run in of_variant if not run.is_finished]
             if finished:
                 lines += _lines(name, colour_of[name], finished, logs, spent, as_dots)
             for run in unfinished:

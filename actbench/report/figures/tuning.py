@@ -27,7 +27,7 @@ def plot_tuning(grids: Sequence[Sequence[Run]], keys: Sequence[str], colour_of: 
     """
     key = varied_lr(grids, keys)
     assert key is not None
-    finished = [[run for run in grid if run.manifest and _value(run, key)] for grid in grids]
+    finished = [[run for run in grid if run.is_finished and _value(run, key)] for grid in grids]
     grid_of = {runs[0]: runs for runs in finished if runs}
     panels = []
     for model in cohorts(grid_of, keys):

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Sequence
 from statistics import fmean
 
-from actbench.analysis.cohorts import Cohort, cohorts, setup
+from actbench.analysis.cohorts import Cohort, cohorts, run_setup
 from actbench.analysis.comparisons import ComparisonSet
 from actbench.config.optimizer import LR_KEY
 from actbench.report.numbers import LOSS, SCORE, fixed, join, value_range
@@ -15,17 +15,17 @@ from actbench.store import Run
 
 
 def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compared: Sequence[Cohort]) -> Table:
-    """Returns a row for each grid search over recipe `keys`: its finished or diverged tuning runs, the best first.
+    """Returns a table with one row per grid search, which lists its runs from best to worst.
 
-    The values that were finally used may lie between grid points. They are therefore read from `compared`, the groups
-    of runs that were trained after tuning.
+    `keys` are the tuned recipe keys. The values that were finally used may lie between grid points. They are therefore
+    read from `compared`, the groups of runs that were trained after tuning.
     """
-    by_best = _by_best(grids)
+    grid_of = _grids_by_best_run(grids)
     rows = []
-    for cohort in cohorts(by_best, keys):
+    for cohort in cohorts(grid_of, keys):
         used = _values_used(cohort, compared, keys)
         for variant in cohort.variants:
-            runs = by_best[variant.first]
+            runs = grid_of[variant.first]
             rows.append(
                 {
                     "model": cohort.name,
@@ -45,18 +45,20 @@ def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str], compa
 
 def edge_notes(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> list[str]:
     """Returns a note for each key whose best value, for some activation, is the lowest or the highest in the grid."""
-    by_best = _by_best(grids)
+    grid_of = _grids_by_best_run(grids)
     notes = []
     for key in keys:
         places = []
-        for cohort in cohorts(by_best, keys):
-            at_edge = [each for each in cohort.variants if _best_is_at_edge(by_best[each.first], key)]
+        for cohort in cohorts(grid_of, keys):
+            at_edge = [each for each in cohort.variants if _best_is_at_edge(grid_of[each.first], key)]
             if named := join(f"{each.label} ({value_at(each.first.info['recipe'], key)})" for each in at_edge):
                 places.append(f"{named} in {cohort.name}")
         if places:
-            remedy = "With extend_grid, the study" if list(keys) == [LR_KEY] else "A wider grid"
-            where = "; ".join(places)
-            notes.append(f"The best {key} is at the grid's edge for {where}. {remedy} may find a better one.")
+            if list(keys) == [LR_KEY]:
+                remedy = "With extend_grid, the study may find a better one."
+            else:
+                remedy = "A wider grid may find a better one."
+            notes.append(f"The best {key} is at the grid's edge for {'; '.join(places)}. {remedy}")
     return notes
 
 
@@ -65,7 +67,7 @@ def recipes_with_tuned_lr(grids: Sequence[Sequence[Run]]) -> set[str]:
     return {grid[0].recipe.name for grid in grids if len({run.recipe.optimizer.lr for run in grid}) > 1}
 
 
-def _by_best(grids: Sequence[Sequence[Run]]) -> dict[Run, list[Run]]:
+def _grids_by_best_run(grids: Sequence[Sequence[Run]]) -> dict[Run, list[Run]]:
     """Maps each grid's best run to all runs of that grid, sorted from the best to the worst."""
     ranked = [sorted(runs, key=lambda run: (_loss(run) is None, _loss(run))) for runs in grids]
     return {runs[0]: runs for runs in ranked}
@@ -74,7 +76,7 @@ def _by_best(grids: Sequence[Sequence[Run]]) -> dict[Run, list[Run]]:
 def _values_used(tuned: Cohort, compared: Sequence[Cohort], keys: Sequence[str]) -> dict[str, str]:
     """Maps each activation's label to the values that it was trained with after tuning."""
     for cohort in compared:
-        if setup(cohort.runs[0], keys) == setup(tuned.runs[0], keys):
+        if run_setup(cohort.runs[0], keys) == run_setup(tuned.runs[0], keys):
             return {variant.label: _values(variant.first, keys) for variant in cohort.variants}
     return {}
 
@@ -85,7 +87,7 @@ def _values(run: Run, keys: Sequence[str]) -> str:
 
 def _loss(run: Run) -> float | None:
     """Returns the run's validation loss, or None if it diverged."""
-    return run.summary["validation_loss"] if run.manifest else None
+    return run.summary["validation_loss"] if run.is_finished else None
 
 
 def _point(run: Run, keys: Sequence[str]) -> dict[str, object]:
@@ -114,7 +116,7 @@ def grid_table(comparison_set: ComparisonSet) -> Table:
         if not choices:
             continue
         points = sorted({choice.points for choice in choices.values()})
-        settings = Counter(choice.chosen.words for choice in choices.values() if choice.chosen.words)
+        settings = Counter(choice.chosen.description for choice in choices.values() if choice.chosen.description)
         selection = fmean(choice.chosen.selection for choice in choices.values())
         rows.append(
             {
@@ -126,18 +128,18 @@ def grid_table(comparison_set: ComparisonSet) -> Table:
                 "_settings": ", ".join(f"{words} ({times})" for words, times in settings.most_common()) or None,
             }
         )
-    title, notes = "Fine-tuning: settings given to each activation and mode", ["Nothing was chosen among them."]
+    title, notes = "Fine-tuning: the settings of each activation", ["No hyperparameter search was run."]
     if comparison_set.searched:
         title = "Fine-tuning: settings chosen on the selection set"
         notes = [
             f"Chosen: {', '.join(comparison_set.chosen)}. For each pre-trained model and task, the grid point with "
             "the best mean score over seeds on the selection set is used. The selection set is held out from the "
             "training set. Where there is a single point, no search took place.",
-            "Only the points with the most fine-tuning seeds compete, because the others may be unfinished or have "
+            "Grid points with fewer finished seeds than the others are excluded, because their missing runs may have "
             "diverged.",
-            "Test scores were not used to choose. All other tables show only the chosen points; "
-            "actbench runs test without --grid compares all.",
+            "Test scores were not used to choose. All other tables show only the chosen points. "
+            "To compare all points, use the command 'actbench runs test' without --grid.",
         ]
-    columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (models)", "_settings")]
+    columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (number of models)", "_settings")]
     columns.append(number("selection score", "selection_percent", fixed(SCORE.digits)))
     return Table.of("grid", title, columns, rows, notes, detail=True)

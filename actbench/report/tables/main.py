@@ -30,7 +30,7 @@ def main_table(comparison_set: ComparisonSet, tuned: Collection[str] = ()) -> Ta
 
     In CSV and JSON, the table has a row for each model and activation.
     """
-    long_runs = [each for each in comparison_set.pretraining if not each.is_first_look]
+    long_runs = [each for each in comparison_set.pretraining if not each.is_short_run]
     by_model = grouped(long_runs, lambda each: each.cohort)
     by_model = {model: rows for model, rows in by_model.items() if len(rows) > 1} or by_model
     columns, exported, notes = [text("activation")], [], [f"{NOTE} {_seeds(by_model)}".strip()]

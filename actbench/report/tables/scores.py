@@ -13,7 +13,7 @@ from actbench.analysis.grids import tuning_mode
 from actbench.analysis.quantities import bits_per_byte, tokenizer_drops
 from actbench.analysis.statistics import Spread, spread
 from actbench.analysis.suites import TITLES, Suite, SuiteVariant
-from actbench.config.corpus import TOLERATED_SHARE
+from actbench.config.corpus import MAX_OVERLAP_FRACTION
 from actbench.config.finetuning import FULL
 from actbench.messages import CONSTANT, ON_CONSTANT
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, with_mark
@@ -244,7 +244,7 @@ def evaluation_table(comparison_set: ComparisonSet) -> Table:
         summaries = comparison.variant.summaries
         row = row_of(comparison)
         trained_share = max(summary.get("trained_share") or 0 for summary in summaries)
-        if trained_share > TOLERATED_SHARE:
+        if trained_share > MAX_OVERLAP_FRACTION:
             row["_text"] = f"{row['_text']} ({trained_share:.0%} training data)"
         rows.append(
             {

@@ -11,7 +11,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
-from actbench.errors import BadInput, Problem, nearest, strip_control_chars
+from actbench.errors import BadInput, Problem, strip_control_chars, unknown_name_hint
 from actbench.files import csv_cell
 from actbench.report.numbers import NOTHING, Bold, with_equal_digits, with_interval
 from actbench.report.tables.latex import grouped_table, latex_table
@@ -191,7 +191,7 @@ def table_text(path: Path) -> Callable[[Table], str]:
     writers = {".csv": Table.to_csv, ".md": Table.to_markdown, ".tex": Table.to_latex}
     if path.suffix in writers:
         return writers[path.suffix]
-    hint = nearest(path.suffix, list(writers))
+    hint = unknown_name_hint(path.suffix, list(writers))
     raise BadInput(Problem(f"cannot write a table as '{path.suffix}'", where=str(path), hint=hint))
 
 

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from actbench.config.reading.resolve import apply_overrides
 from actbench.config.reading.yaml_source import Source
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.study.launchers.pool import idle
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.runtime.signals import Signalled, interruptible
@@ -65,7 +65,7 @@ def open_launcher(name: str, runs: Path, folder: Path, options: Mapping[str, str
     Raises BadInput for an unknown name or option, or if the launcher's requirements are missing.
     """
     if name not in LAUNCHERS:
-        raise BadInput(Problem(f"unknown launcher '{name}'", "--launcher", hint=nearest(name, LAUNCHERS)))
+        raise BadInput(Problem(f"unknown launcher '{name}'", "--launcher", hint=unknown_name_hint(name, LAUNCHERS)))
     try:
         module = importlib.import_module(f"{__name__}.{name}")
     except ModuleNotFoundError as error:

@@ -184,7 +184,9 @@ class LocalLauncher:
         """
         if job.recipe and not leaves_no_state(job.task, job.recipe):
             return False
-        return all(run.manifest and not run.info.get("hardware", {}).get("compile_failed") for run in self._runs(job))
+        return all(
+            run.is_finished and not run.info.get("hardware", {}).get("compile_failed") for run in self._runs(job)
+        )
 
     def _deserves_retry(self, job: Job, worker: Worker) -> bool:
         """Whether sharing a process or compiled code may have caused the job's failure. A divergence would recur."""

@@ -15,7 +15,7 @@ from actbench.config.reading.activation_names import ACTIVATION, with_name_as_ke
 from actbench.config.reading.problems import find_key
 from actbench.config.reading.resolve import Source, apply_overrides, override_source
 from actbench.config.reading.yaml_source import as_mapping
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.store.index import flat
 from actbench.study.follow_ups import KNOWN_TASKS
 from actbench.study.schema import Experiment
@@ -144,7 +144,7 @@ def _check_prefix(prefix: str, place: str, follow_ups: Collection[dict[str, Any]
 
 
 def _no_follow_up(name: str, place: str, known: Collection[str]) -> BadInput:
-    hint = nearest(name, known) or "the study has none"
+    hint = unknown_name_hint(name, known) or "the study has none"
     return BadInput(Problem(f"no downstream job is called '{name}'", place, hint=hint))
 
 

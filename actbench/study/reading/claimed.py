@@ -7,8 +7,8 @@ from actbench.analysis.claims import Claim
 from actbench.analysis.quantities import BETTER, Quantity
 from actbench.analysis.suites import TEXTS
 from actbench.config import Recipe
-from actbench.errors import nearest
-from actbench.study.follow_ups import EvaluateFollowUp, FollowUp, expected_runs
+from actbench.errors import unknown_name_hint
+from actbench.study.follow_ups import FollowUp, PerplexityFollowUp, expected_runs
 from actbench.study.schema import Study
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
@@ -52,7 +52,7 @@ def _measure_problems(claim: Claim, key: str, study: Study, recipes: Sequence[Se
         if claim.quantity == "similarity" and any(model.n_layers < 2 for model in models):
             yield f"{key}.measure", "the model has only one layer", "raise model.n_layers"
     tasks = {_PlannedTask(name, each.suite, None) for each in follow_ups for name in each.task_names}
-    texts = {str(each.files) for each in follow_ups if isinstance(each, EvaluateFollowUp) and each.files}
+    texts = {str(each.files) for each in follow_ups if isinstance(each, PerplexityFollowUp) and each.files}
     if claim.quantity not in BETTER and claim.direction is None:
         yield f"{key}.measure", f"{claim.quantity} has no default direction", "add direction: higher, or lower"
     if not follow_ups:
@@ -75,7 +75,7 @@ def _unknown_task(claim: Claim, key: str, tasks: set[_PlannedTask]) -> Problems:
     if claim.task is not None and not claimed:
         known = {task.name for task in tasks} | {task.kind for task in tasks if task.kind}
         message = f"no run is fine-tuned or scored on the claim's task, '{claim.task}'"
-        hint = nearest(claim.task, sorted(known))
+        hint = unknown_name_hint(claim.task, sorted(known))
         if claim.task == TEXTS:
             hint = "it needs measure: loss, and follow_ups with eval: perplexity and a corpus"
         yield f"{key}.task", message, hint

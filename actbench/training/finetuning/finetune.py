@@ -76,7 +76,7 @@ def finetune(plans: Iterable[FinetunePlan], partner: HardwareRecord | None = Non
     parent = None  # the id of the last compiled run's parent
     warn = Warnings()
     for plan in plans:
-        if plan.run.manifest is None:
+        if not plan.run.is_finished:
             hardware = _hardware(plan).in_precision_of(partner)
             if hardware.compiled and plan.parent.id != parent:
                 parent = plan.parent.id

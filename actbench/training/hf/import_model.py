@@ -244,7 +244,7 @@ def _contradictions(recipe: Recipe, original: Recipe, length: int) -> Iterator[P
 
 def import_model(plan: ImportPlan) -> Run:
     """Imports the planned checkpoint, unless that is done already. Raises BadInput for weights that do not fit."""
-    if plan.run.manifest is not None:
+    if plan.run.is_finished:
         return plan.run
     recipe = plan.recipe
     weights = _weights(plan)

@@ -35,21 +35,21 @@ def activations_of(model: nn.Module) -> dict[str, Activation]:
     for number, layer in enumerate(_layers(model)):
         layer_of |= dict.fromkeys(layer.modules(), f"{LAYER}{number}")
     activations: dict[str, Activation] = {}
-    inner: set[nn.Module] = set()
+    nested: set[nn.Module] = set()  # modules inside an activation, which is listed only once
     for name, module in model.named_modules():
-        if not isinstance(module, Activation) or module in inner:
+        if not isinstance(module, Activation) or module in nested:
             continue
-        inner.update(module.modules())
-        outside_layers = POOLER if POOLER in name.split(".") else f"model.{name}"
-        slot = layer_of.get(module, outside_layers)
+        nested.update(module.modules())
+        slot_outside_layers = POOLER if POOLER in name.split(".") else f"model.{name}"
+        slot = layer_of.get(module, slot_outside_layers)
         if slot in activations:  # several activations in one layer share its settings, like experts
-            slot = expert_slot(slot, len(activations))
+            slot = expert_slot(slot, len(activations))  # any unique number will do
         activations[slot] = module
     return activations
 
 
 def settings_by_slot(model: nn.Module, section: OptimizerSection) -> dict[str, ActivationOptimizer]:
-    """Returns the optimiser settings for each site in `activations_of`.
+    """Returns the optimiser settings for each slot in `activations_of`.
 
     Raises BadInput if an override names a layer that the model lacks.
     """
@@ -78,7 +78,8 @@ def _layers(module: nn.Module) -> list[nn.Module]:
             layers.append(child)
         else:
             layers += _layers(child)
-    if len(layers) == 1 and isinstance(layers[0], nn.Sequential):  # as in Sequential(embedding, blocks, head)
+    if len(layers) == 1 and isinstance(layers[0], nn.Sequential):
+        # A single match is probably the whole stack, as `blocks` is in Sequential(embedding, blocks, head).
         return _layers(layers[0]) or layers
     return layers
 

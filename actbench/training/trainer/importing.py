@@ -25,7 +25,7 @@ from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
-from actbench.store import Run, RunWriter, claim, identity_hash
+from actbench.store import Run, RunWriter, identity_hash, lock_run
 from actbench.store.archive import Imported
 from actbench.store.atomic import replacing, sha256, write_json, write_text
 from actbench.store.rows import ValidationRow
@@ -48,11 +48,11 @@ from actbench.training.trainer.record import (
     uncompiled_name,
 )
 
-PASSES_IN_A_STEP = 3  # a backward pass costs about two forward passes
+FORWARD_PASSES_PER_STEP = 3  # a backward pass costs about two forward passes
 
 
 @dataclass(frozen=True)
-class Saved:
+class CheckpointContents:
     """What a checkpoint holds."""
 
     recipe: Recipe
@@ -76,15 +76,16 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
     recipe = saved.recipe
     code = code_hashes(recipe)
     if saved.record.get("code", code) != code:
-        raise BadInput(Problem("the activation's code has changed since training", str(file), hint="put it back"))
+        hint = "restore the code that was used for training"
+        raise BadInput(Problem("the activation's code has changed since training", str(file), hint=hint))
     if saved.record.get("has_other_modules"):
         hint = "choose the activation in the recipe, as model.activation"
-        raise BadInput(Problem("its model has other modules than its recipe's", str(file), hint=hint))
+        raise BadInput(Problem("its model's architecture does not match its recipe", str(file), hint=hint))
     if saved.step != recipe.total_steps:
         note_deviation(saved.record, f"it has {saved.step} of the recipe's {recipe.total_steps} steps")
         recipe = recipe.model_copy(update={"name": f"{recipe.name[:40]}-step{saved.step}"})
     run = Run(runs / run_name(recipe, {"kind": "trainer", "data": sha256(file)}, code))
-    if run.manifest is not None:
+    if run.is_finished:
         return {"imported": [], "already_here": {run.id: []}, "left_out": {}, "studies": {}, "with_code": []}
 
     model = build(recipe.model, saved.vocab_size, recipe.context_length, recipe.seed)
@@ -94,7 +95,8 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
     except RuntimeError as error:
         raise BadInput(Problem(f"the weights are not those of its recipe's model: {error}", str(file))) from None
     planned = _open_corpus(saved, file)
-    if planned and code and isinstance(model, Gpt):  # a fit checks causality only if it validates
+    has_custom_code = bool(code)
+    if planned and has_custom_code and isinstance(model, Gpt):  # Trainer.fit() checks causality only if it validates
         tokens = next(planned.validation_batches())["tokens"][0]
         if sees_later_tokens(model, tokens, saved.vocab_size):
             raise BadInput(Problem("its activation lets the model see later tokens", str(file), hint="use only dim=-1"))
@@ -105,9 +107,9 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
         summary["validation_accuracy"] = accuracy(model, planned.validation_batches(), nullcontext())
     inputs = activation_inputs(model, planned) if planned else {}
 
-    with claim(run.folder) as writer:
-        if run.manifest is None:  # another process may have imported it meanwhile
-            _describe(writer, recipe, saved)
+    with lock_run(run.folder) as writer:
+        if not run.is_finished:  # another process may have imported it meanwhile
+            _write_metadata(writer, recipe, saved)
             with replacing(run.folder / WEIGHTS) as temporary:
                 save_model(model, str(temporary))
             write_activations(run.folder, model, as_recorded(recipe).model, initial, inputs)
@@ -117,7 +119,7 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
     return {"imported": [run.id], "already_here": {}, "left_out": {}, "studies": {}, "with_code": []}
 
 
-def _read(file: Path, trust_code: bool) -> Saved:
+def _read(file: Path, trust_code: bool) -> CheckpointContents:
     where = str(file)
     try:
         with zipfile.ZipFile(file) as archive:  # torch does not compare the checksums
@@ -129,11 +131,11 @@ def _read(file: Path, trust_code: bool) -> Saved:
     try:
         arguments = checkpoint["hyper_parameters"]
         vocab_size = int(arguments["vocab_size"])
-        if not isinstance(arguments.get("recipe"), dict):  # a subclass takes it in another form, or by another name
+        if not isinstance(arguments.get("recipe"), dict):  # a subclass may not store it in hyper_parameters
             arguments = json.loads(checkpoint[KEY])
-        written = json.loads(json.dumps(arguments["recipe"]))  # a name given as bytes would evade the check below
+        recipe_data = json.loads(json.dumps(arguments["recipe"]))  # a name given as bytes would evade the check below
         if not trust_code:
-            check_no_custom_code(written, where, "--trust-code")
+            check_no_custom_code(recipe_data, where, "--trust-code")
         step = int(checkpoint["global_step"])
         weights = _weights_of_model(checkpoint["state_dict"])
     except LookupError, TypeError, ValueError, AttributeError:
@@ -141,9 +143,9 @@ def _read(file: Path, trust_code: bool) -> Saved:
         raise BadInput(Problem("is not a Trainer's checkpoint of a PretrainingModule", where, hint=hint)) from None
     if step < 1:
         raise BadInput(Problem("its Trainer has taken no step", where, hint="save it with ModelCheckpoint"))
-    # Unlike when a stored run is read, the recipe's name is validated too, because it becomes a folder name.
-    recipe = read_recorded_settings(written, Recipe, where)
-    return Saved(recipe, vocab_size, step, weights, read_record(checkpoint, where))
+    # This also validates the recipe's name, which becomes a folder name.
+    recipe = read_recorded_settings(recipe_data, Recipe, where)
+    return CheckpointContents(recipe, vocab_size, step, weights, read_record(checkpoint, where))
 
 
 def _weights_of_model(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
@@ -152,16 +154,18 @@ def _weights_of_model(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     return {uncompiled_name(name).removeprefix("model."): state[name] for name in names}
 
 
-def _open_corpus(saved: Saved, file: Path) -> Plan | None:
+def _open_corpus(saved: CheckpointContents, file: Path) -> Plan | None:
     """Returns a plan with the model's training corpus.
 
-    If the corpus is unavailable, returns None if the checkpoint has a validation loss, and raises BadInput otherwise.
+    Without the corpus, the checkpoint needs a validation loss: returns None if it has one, and raises BadInput if not.
     """
     record = saved.record
     recipe = saved.recipe.model_copy(update={"start": None})  # the run that training started from is not needed
     if recipe.tokenizer.file and "tokenizer" in record:
-        kept = cached_tokenizer(Tokenizer.from_str(record["tokenizer"]), file.name)
-        recipe = recipe.model_copy(update={"tokenizer": recipe.tokenizer.model_copy(update={"file": str(kept)})})
+        tokenizer_path = cached_tokenizer(Tokenizer.from_str(record["tokenizer"]), file.name)
+        recipe = recipe.model_copy(
+            update={"tokenizer": recipe.tokenizer.model_copy(update={"file": str(tokenizer_path)})}
+        )
     try:
         if needs_download(recipe):
             raise BadInput("its corpus is not in the cache")
@@ -171,7 +175,7 @@ def _open_corpus(saved: Saved, file: Path) -> Plan | None:
             raise BadInput("its corpus has changed since training")
     except BadInput as error:
         if saved.validation is None:
-            message = f"step {saved.step} was not validated, and cannot be here: {first_line(error)}"
+            message = f"step {saved.step} has no validation loss, and none can be computed here: {first_line(error)}"
             raise BadInput(Problem(message, str(file), hint="import it where it was trained")) from None
         log.warning(f"figures will not show the activations' inputs: {first_line(error)}")
         return None
@@ -181,7 +185,7 @@ def _open_corpus(saved: Saved, file: Path) -> Plan | None:
     return planned
 
 
-def _validate(saved: Saved, model: Bert | Gpt, planned: Plan) -> None:
+def _validate(saved: CheckpointContents, model: Bert | Gpt, planned: Plan) -> None:
     """Adds the validation loss to the record, and estimates of time and memory if the record has none."""
     record = saved.record
     batches = list(planned.validation_batches())
@@ -193,7 +197,7 @@ def _validate(saved: Saved, model: Bert | Gpt, planned: Plan) -> None:
     tokens = saved.step * saved.recipe.tokens_per_step
     if "seconds" not in record:
         per_token = (time.perf_counter() - began) / sum(batch["tokens"].numel() for batch in batches)
-        record["seconds"] = PASSES_IN_A_STEP * per_token * tokens
+        record["seconds"] = FORWARD_PASSES_PER_STEP * per_token * tokens
         record["timed_steps"] = saved.step
         record["peak_memory_bytes"] = peak_memory_bytes("cpu")
         record["hardware"] = planned.hardware.facts()
@@ -203,7 +207,7 @@ def _validate(saved: Saved, model: Bert | Gpt, planned: Plan) -> None:
     )
 
 
-def _summary(saved: Saved, planned: Plan | None) -> Summary:
+def _summary(saved: CheckpointContents, planned: Plan | None) -> Summary:
     assert saved.validation is not None
     loss = saved.validation["loss"]
     seconds_per_step = saved.record["seconds"] / saved.record["timed_steps"]
@@ -222,7 +226,7 @@ def _summary(saved: Saved, planned: Plan | None) -> Summary:
     return summary
 
 
-def _describe(writer: RunWriter, recipe: Recipe, saved: Saved) -> None:
+def _write_metadata(writer: RunWriter, recipe: Recipe, saved: CheckpointContents) -> None:
     record = saved.record
     data = record["data"].copy()
     data["vocabulary_size"] = saved.vocab_size
@@ -234,6 +238,7 @@ def _describe(writer: RunWriter, recipe: Recipe, saved: Saved) -> None:
         data["hash"] = identity_hash({"tokens": data["hash"], "departures": recipe_deviations})
     facts: RunFacts = {"data": data, "model": model_size(recipe, saved.vocab_size), "hardware": record["hardware"]}
     if recipe.start:
+        # Older checkpoints do not record a swap. A swap switches whitening on, so that setting reveals one.
         facts["swapped"] = record.get("swapped", recipe.optimizer.activation.whiten)
     write_description(writer, recipe, record["tokenizer"], facts)
     if "environment" in record:  # describe the machine that trained the model, not this one

@@ -158,7 +158,7 @@ class PretrainingModule(TrainingModule):
             raise BadInput(Problem(message, hint="restore that code, or train again"))
         if self._record.get("has_other_modules") and _kinds_of_modules(self.model) == self._kinds:
             hint = "change a new module in the same way, then give the checkpoint to the Trainer as ckpt_path"
-            raise BadInput(Problem("this checkpoint's model has other modules than its recipe's", hint=hint))
+            raise BadInput(Problem("the architecture of this checkpoint's model does not match its recipe", hint=hint))
 
     def on_fit_start(self) -> None:
         super().on_fit_start()
@@ -319,7 +319,7 @@ class PretrainingModule(TrainingModule):
     def _check_modules(self) -> None:
         """Warns before the first step if the model's modules no longer match the recipe."""
         if _kinds_of_modules(self.model) != self._kinds:
-            problem = "the model has other modules than its recipe's, so `runs import` will refuse its checkpoints"
+            problem = "the model's architecture does not match its recipe, so `runs import` will refuse its checkpoints"
             warn(self.trainer, f"{problem}: only a module that is changed in the same way can load them")
         elif any(name != uncompiled_name(name) for name in self.model.state_dict()):
             note_deviation(self._record, "torch.compile wrapped its model")

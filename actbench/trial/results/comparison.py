@@ -64,7 +64,7 @@ def _comparisons_by_setting(trial: Trial, graph: Graph) -> Iterator[tuple[Settin
     runs = [run for run in graph.compared([*graph.finished(), *failed]) if run.id not in leaking]
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
         of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
-        if any(run.manifest for run in of_setting):
+        if any(run.is_finished for run in of_setting):
             yield setting, scaled, _compare_setting(graph, scaled, of_setting)
 
 

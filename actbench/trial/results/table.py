@@ -89,7 +89,7 @@ def _row(result: Result, baseline: str) -> dict[str, str]:
     elif result.is_unchanged_by_matching:
         matched = "same as unscaled"
     elif not result.is_scale_tested:
-        matched = "not trained"
+        matched = "not run"
     verdict = result.verdict(baseline)
     differences = (result.as_written, result.at_matched_scale)
     incomplete = [difference.pairs for difference in differences if difference and difference.dropped]

@@ -188,7 +188,7 @@ def test_a_model_with_another_activation_than_its_recipes_is_not_imported(file):
     module.model.layers[0].feed_forward.activation = actbench.activations.create("relu2")
     trainer.fit(module, PretrainingData(recipe))
     trainer.save_checkpoint("other.ckpt")
-    assert "other modules" in command("runs", "import", "other.ckpt", check=2).stderr
+    assert "does not match its recipe" in command("runs", "import", "other.ckpt", check=2).stderr
 
 
 @pytest.mark.slow
@@ -209,7 +209,7 @@ def test_an_import_needs_the_text_only_for_a_step_that_was_not_validated(file, c
     fit(recipe, max_steps=1).trainer.save_checkpoint("validated.ckpt", weights_only=True)
     fit(recipe, max_steps=1, limit_val_batches=0).trainer.save_checkpoint("not.ckpt")
     Path(corpus_file.name).unlink()
-    assert "was not validated" in command("runs", "import", "not.ckpt", check=2).stderr
+    assert "has no validation loss" in command("runs", "import", "not.ckpt", check=2).stderr
     assert slot_curves(imported("validated.ckpt"))
 
 

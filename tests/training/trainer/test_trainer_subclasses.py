@@ -105,9 +105,9 @@ def test_a_fit_says_beforehand_why_its_checkpoint_will_not_be_imported(file, cap
     before = LambdaCallback(on_train_start=lambda *_: warnings.append(capsys.readouterr().err))
     warnings = []
     fitted(module, callbacks=[before])
-    assert "ignore=['note']" in warnings[0] and "other modules than its recipe's" in warnings[0]
+    assert "ignore=['note']" in warnings[0] and "does not match its recipe" in warnings[0]
     # Tanh has no weights, so the recipe's GELU would take its place unnoticed.
-    assert "other modules" in refusal(Logging.load_from_checkpoint, "model.ckpt", weights_only=False)
+    assert "does not match its recipe" in refusal(Logging.load_from_checkpoint, "model.ckpt", weights_only=False)
 
 
 class LatePenalty(PretrainingModule):
