@@ -85,7 +85,7 @@ def runs(where: str | None = None, folder: Folder = None) -> pd.DataFrame:
 
     from actbench.files import no_folder, runs_folder
     from actbench.store.index import COLUMNS, records
-    from actbench.store.query import in_file, matching
+    from actbench.store.query import matching, without_file
 
     if folder and not runs_folder(folder).is_dir():
         raise no_folder(folder, "give the folder that holds the runs")
@@ -94,7 +94,7 @@ def runs(where: str | None = None, folder: Folder = None) -> pd.DataFrame:
         warnings.warn(f"left out: {name}: {reason}", stacklevel=2)
     selected = table if where is None else matching(table, where)
     frame = pd.DataFrame([{key: record.value(key) for key in COLUMNS} for record in selected], columns=[*COLUMNS])
-    return frame.assign(activation=frame["activation"].map(in_file, na_action="ignore"))
+    return frame.assign(activation=frame["activation"].map(without_file, na_action="ignore"))
 
 
 def load(run: str | Path | Run, folder: Folder = None) -> tuple[Bert | Gpt | Finetuned, PreTrainedTokenizerFast]:

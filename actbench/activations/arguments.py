@@ -73,7 +73,7 @@ def open_indices(cls: type, options: Mapping[str, Any]) -> list[inspect.Paramete
     return [parameter for parameter in parameters_of(cls) if parameter.name in LAYER_INDICES - options.keys()]
 
 
-def with_required_index(cls: type, options: Mapping[str, Any]) -> dict[str, Any]:
+def with_required_layer_index(cls: type, options: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the options, with PER_LAYER added for each unset layer-index argument that has no default."""
     required = [index.name for index in open_indices(cls, options) if index.default is index.empty]
     return {**options, **dict.fromkeys(required, PER_LAYER)}

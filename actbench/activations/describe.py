@@ -78,7 +78,7 @@ class Description:
 
 
 @dataclass(frozen=True)
-class Graph:
+class SampledFunction:
     """A function and its derivative at the points `x`, each (POINTS,)."""
 
     x: NDArray[np.float64]
@@ -136,7 +136,7 @@ def graph(name: str, options: Mapping[str, Any] | None = None) -> tuple[Tensor, 
 
 
 @torch.enable_grad()
-def graph_with_derivative(name: str, options: Mapping[str, Any]) -> Graph:
+def sample_with_derivative(name: str, options: Mapping[str, Any]) -> SampledFunction:
     """Like `graph`, with the derivative that training would use. Raises BadInput as `create` does."""
     module = _example(name, options).eval().requires_grad_(False)
     x = torch.linspace(-LIMIT, LIMIT, POINTS, requires_grad=True)
@@ -146,7 +146,7 @@ def graph_with_derivative(name: str, options: Mapping[str, Any]) -> Graph:
     else:  # a user's `curve` need not be differentiable
         (derivative,) = torch.gradient(y, spacing=(x.detach(),))
     x_array, y_array, derivative_array = (values.detach().double().numpy() for values in (x, y, derivative))
-    return Graph(x_array, y_array, derivative_array, module.gated, module.whole_row)
+    return SampledFunction(x_array, y_array, derivative_array, module.gated, module.whole_row)
 
 
 def normal_inputs() -> Tensor:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from actbench.activations.registry import available, plain_name, refuse_formula
+from actbench.activations.registry import available, refuse_formula, registered_name
 from actbench.activations.spelling import canonical_name
 from actbench.errors import BadInput, Problem
 
@@ -50,14 +50,14 @@ def name_and_options(text: str, others: Mapping[str, Any] | None = None) -> tupl
         if inner_options:
             options["inner_options"] = inner_options
     if name in WITH_INIT and isinstance(options.get("init"), str):
-        options["init"] = plain_name(options["init"])
+        options["init"] = registered_name(options["init"])
     return name, options
 
 
-def with_plain_name(text: str) -> str:
+def with_registered_name(text: str) -> str:
     """Rewrites the name in its registered spelling: "RAF(degrees=[3, 2])" becomes "raf(degrees=[3, 2])"."""
     name = text.partition("(")[0].rstrip()
-    return plain_name(name) + text.removeprefix(name)
+    return registered_name(name) + text.removeprefix(name)
 
 
 def prefer_built_in(name: str, options: Mapping[str, Any]) -> str:
@@ -77,7 +77,7 @@ def outer_name_and_options(text: str, others: Mapping[str, Any] | None) -> tuple
             raise BadInput(Problem(f"'{key}' is not an option of an activation", text))
         if key in others:
             raise BadInput(Problem(f"'{key}' is given twice", text, hint="leave one out"))
-    return plain_name(name), {**options, **others}
+    return registered_name(name), {**options, **others}
 
 
 def _parse(text: str) -> tuple[str, dict[str, Any]]:

@@ -23,7 +23,7 @@ from actbench.activations.arguments import (
     is_block,
     parameters_of,
     per_layer,
-    with_required_index,
+    with_required_layer_index,
 )
 from actbench.activations.constructor import construct, is_custom, suitable_width
 from actbench.activations.context import on_cpu
@@ -146,7 +146,7 @@ def looks_like_block(name: str, options: Mapping[str, Any]) -> bool:
 
     Raises BadInput if `get` does.
     """
-    as_block: Mapping[str, Any] = with_required_index(get(name), {**options, BLOCK: True})
+    as_block: Mapping[str, Any] = with_required_layer_index(get(name), {**options, BLOCK: True})
     if _option_problems(name, as_block, None):
         as_block = _completed_options(name, as_block) or as_block
     if _option_problems(name, as_block, None):

@@ -63,7 +63,7 @@ def available() -> list[str]:
     return sorted({*_registered, *plugins().names})
 
 
-def plain_name(name: str) -> str:
+def registered_name(name: str) -> str:
     """Returns the registered spelling of a name: "poly_norm" for "PolyNorm". An unknown name is returned unchanged.
 
     A name that is known exactly as typed keeps its meaning, such as a plug-in's "RAF", or torch's "PReLU", which is not
@@ -77,7 +77,7 @@ def plain_name(name: str) -> str:
 
 def refuse_formula(text: str) -> None:
     """Raises BadInput if the text is a formula, unless it is a known name: a plug-in's name may look like a formula."""
-    if is_formula(text) and plain_name(text) not in available():
+    if is_formula(text) and registered_name(text) not in available():
         raise BadInput(formula_problem(text))
 
 
@@ -93,7 +93,7 @@ def get(name: str) -> type[Activation]:
     from actbench.activations.functions import library
 
     refuse_formula(name)
-    name = plain_name(name)
+    name = registered_name(name)
     if name.endswith(")") and name not in _registered:
         hint = "give only the name here, without options in parentheses"
         raise BadInput(Problem(f"unknown activation '{name}'", hint=hint))
@@ -127,7 +127,7 @@ def is_built_in(name: str) -> bool:
     """
     if is_import_path(name):
         return False
-    name = plain_name(name)
+    name = registered_name(name)
     cls = get(name)
     if name in _registered or name in plugins().names:
         return cls.__module__.startswith(f"{PACKAGE}.")

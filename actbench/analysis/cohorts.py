@@ -18,7 +18,7 @@ from actbench.analysis.quantities import Quantity, main_quantity, text_name
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
-from actbench.config.placement import activation_in_label, as_label, short_name, spelt_as_in_runs
+from actbench.config.placement import activation_in_label, as_label, as_named_in_runs, short_name
 from actbench.errors import unknown_name_hint
 from actbench.legacy.compat import corrected_faults, recorded_code
 from actbench.store import Run, identity_hash
@@ -153,7 +153,7 @@ class Cohort:
     def _as_spelt_here(self, name: str) -> str:
         if name in self.unfinished:
             return name
-        return spelt_as_in_runs(name, [variant.first.activation for variant in self.variants])
+        return as_named_in_runs(name, [variant.first.activation for variant in self.variants])
 
     def _with_activation(self, name: str) -> list[Variant]:
         if name in self.unfinished:

@@ -17,7 +17,7 @@ from actbench.analysis.comparisons import Comparison
 from actbench.analysis.estimates import Estimate, paired, weighted_sum
 from actbench.analysis.findings import Finding
 from actbench.analysis.verdicts import Policy, Verdict, decide
-from actbench.config.sizes import apart_from_size
+from actbench.config.sizes import size_independent_key
 from actbench.store import Run
 from actbench.store.index import flat
 
@@ -78,7 +78,7 @@ def size_trends(comparisons: Iterable[Comparison], *, is_one_setup: bool = False
     def series_of(comparison: Comparison) -> tuple[object, ...]:
         assert comparison.partner is not None
         shared = run_setup(comparison.variant.first)
-        rest = None if is_one_setup else (apart_from_size(flat(shared["recipe"])), shared["data"])
+        rest = None if is_one_setup else (size_independent_key(flat(shared["recipe"])), shared["data"])
         return comparison.variant.label, comparison.partner.label, rest
 
     on_loss = [each for each in comparisons if each.finding and each.cohort.measure == "pretrain"]

@@ -10,7 +10,7 @@ from actbench.analysis.cohorts import grouped, run_setup
 from actbench.analysis.labels import activation_label
 from actbench.analysis.learning_rates import extrapolated_lr, vertex_lr
 from actbench.config.optimizer import LR_KEY
-from actbench.config.sizes import apart_from_size
+from actbench.config.sizes import size_independent_key
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
 
@@ -85,7 +85,7 @@ def _extrapolated_lrs(run: Run, grids: Sequence[Sequence[Run]]) -> list[float]:
     """
 
     def series(each: Run) -> tuple[str, str]:
-        return _label(each), apart_from_size(flat(run_setup(each)["recipe"]))
+        return _label(each), size_independent_key(flat(run_setup(each)["recipe"]))
 
     parameters = run.info["model"]["parameters"]
     chosen = {}

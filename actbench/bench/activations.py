@@ -20,7 +20,7 @@ from torch import Tensor, nn
 
 from actbench import activations
 from actbench.activations import Activation
-from actbench.activations.notation import name_and_options, with_plain_name
+from actbench.activations.notation import name_and_options, with_registered_name
 from actbench.bench.activation_peers import PEERS
 from actbench.bench.harness import CostRatios, Json, Results, Work, take_turns, unknown, with_quartiles
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
@@ -61,7 +61,7 @@ def run(
     Raises BadInput listing every problem.
     """
     machine = hardware()
-    names = list(dict.fromkeys(map(with_plain_name, names)))
+    names = list(dict.fromkeys(map(with_registered_name, names)))
     names_alone = names or ["gelu", *_learnable_names()]
     names_in_model = list(names or DEFAULT_IN_MODEL) if in_model else []
     problems = [*_invalid_values(names_alone, dtypes, modes, shapes), *_impossible_modes(modes, in_model, machine)]

@@ -108,7 +108,7 @@ def check(
     Example: actbench activations check ./mine.py:MyAct
     """
     from actbench.activations import available, get, source_file
-    from actbench.activations.arguments import is_block, with_required_index
+    from actbench.activations.arguments import is_block, with_required_layer_index
     from actbench.activations.custom.check import Verdict, check
     from actbench.activations.notation import name_and_options
 
@@ -116,7 +116,7 @@ def check(
     for text in name or available():
         try:
             activation, options = name_and_options(text, given)
-            options = with_required_index(get(activation), options)
+            options = with_required_layer_index(get(activation), options)
             verdicts = check(activation, options)
             if source_file(activation) and all(verdict.status != "fail" for verdict in verdicts):
                 verdicts.append(_copy(activation, options))

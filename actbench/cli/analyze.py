@@ -193,7 +193,7 @@ def _analyze(
 
     def measured(kind: Analysis, runs: list[Run]) -> dict[str, Variant]:
         plans = [plan_analysis(run, kind, corpus, options.runs, sequences or SEQUENCES, length) for run in runs]
-        return inspection.named_apart(evaluate(plans), {run.id: name for name, run in models.items()})
+        return inspection.variants_by_model_name(evaluate(plans), {run.id: name for name, run in models.items()})
 
     variants = measured(analysis, parents)
     figures = _draw(analysis, variants, output)

@@ -10,7 +10,7 @@ from actbench.cli.options import (
     BaselineOption,
     FigureOption,
     JsonOption,
-    LookInOption,
+    RunsDirOption,
     runs_to_compare,
     with_tuned_lr,
 )
@@ -26,10 +26,10 @@ def compare(
     ] = "validation",
     output: FigureOption = Path("speedups.svg"),
     table: TableOption = None,
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Measure speed-ups from where each loss curve reaches the baseline's final loss, as in the PolyCom paper.
+    """Measure how much sooner each run reaches the baseline's final loss, as the PolyCom paper does.
 
     Runs of one recipe are paired by seed. To test final losses and scores, see actbench runs test. For two single runs
     side by side, see actbench runs compare.
@@ -41,9 +41,9 @@ def compare(
     from actbench.report.figures.results import plot_speedups
     from actbench.report.tables.costs import speedup_table
 
-    named, tuned_keys, tuning_runs = with_tuned_lr(runs_to_compare(run, runs))
-    results = speedups(named, baseline or default_baseline(named), curve, tuned_keys, tuning_runs)
+    selected, tuned_keys, tuning_runs = with_tuned_lr(runs_to_compare(run, runs))
+    results = speedups(selected, baseline or default_baseline(selected), curve, tuned_keys, tuning_runs)
     plot_speedups(results, output, curve)
-    results_table = speedup_table(results, curve, named)
+    results_table = speedup_table(results, curve, selected)
     write_table(results_table, table)
     print_tables([results_table], [output], as_json)

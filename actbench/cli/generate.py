@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from actbench.cli.options import JsonOption, LiteralEndOption, LookInOption, RunArgument
+from actbench.cli.options import JsonOption, LiteralEndOption, RunArgument, RunsDirOption
 from actbench.cli.output import print_json
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
@@ -16,7 +16,7 @@ def generate(
     max_tokens: Annotated[int, typer.Option(min=1, help="Maximum new tokens.")] = 100,
     temperature: Annotated[float, typer.Option(min=0, help="Sampling temperature; 0: greedy decoding.")] = 0.0,
     seed: Annotated[int, typer.Option(min=0, max=2**64 - 1, help="Sampling seed.")] = 0,
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
     literal_end_of_text: LiteralEndOption = None,
 ) -> None:

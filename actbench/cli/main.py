@@ -32,7 +32,7 @@ from actbench.cli import (
     verdict,
 )
 from actbench.cli.help import Group, Overview
-from actbench.cli.output import plain_output
+from actbench.cli.output import escaped_output
 from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, say
 from actbench.training.runtime.machine import (
     is_out_of_memory,
@@ -198,7 +198,7 @@ def main() -> None:
     let_threads_sleep()
     group = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     try:
-        with plain_output():
+        with escaped_output():
             command(COMMANDS if "_ACTBENCH_COMPLETE" in os.environ else [group])()
     except Interrupted as stopped:
         say(str(stopped))

@@ -86,7 +86,7 @@ RunsOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=user_path)
 ]
 # For commands that only read runs: an explicitly given folder must exist.
-LookInOption = Annotated[
+RunsDirOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=_existing)
 ]
 RunArgument = Annotated[str, typer.Argument(help="A run's folder, name, or name prefix.")]
@@ -281,7 +281,7 @@ class Models:
         list[str] | None,
         typer.Option(metavar="SLOT", help="Only this activation site, as in layers.0 (the first layer) or pooler."),
     ] = None
-    runs: LookInOption = RUNS
+    runs: RunsDirOption = RUNS
 
     def __post_init__(self) -> None:
         """Rejects the wrong kind of run early, before the slow import of torch."""

@@ -141,7 +141,7 @@ def readable(name: str, value: Any) -> str:
     return str(value)
 
 
-class PlainOutput(io.TextIOWrapper):
+class EscapingStream(io.TextIOWrapper):
     """A stream that escapes control characters, so that a name cannot inject terminal sequences."""
 
     def write(self, text: str) -> int:
@@ -160,7 +160,7 @@ codecs.register_error("ascii_fallback", _ascii_fallback)
 
 
 @contextlib.contextmanager
-def plain_output() -> Iterator[None]:
+def escaped_output() -> Iterator[None]:
     """Escapes control characters on stdout, and replaces characters that stdout or stderr cannot encode.
 
     Live displays need control sequences, so they write to `sys.__stdout__`.
@@ -173,7 +173,9 @@ def plain_output() -> Iterator[None]:
         yield
         return
     original.flush()
-    output = PlainOutput(original.buffer, original.encoding, "ascii_fallback", line_buffering=original.line_buffering)
+    output = EscapingStream(
+        original.buffer, original.encoding, "ascii_fallback", line_buffering=original.line_buffering
+    )
     output.reconfigure(write_through=original.write_through)
     sys.stdout = output
     try:

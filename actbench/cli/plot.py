@@ -15,9 +15,9 @@ from actbench.cli.options import (
     BaselineOption,
     FigureOption,
     JsonOption,
-    LookInOption,
     Models,
     OptionalRunsArgument,
+    RunsDirOption,
     WhereOption,
     find_runs_of_kind,
     runs_to_compare,
@@ -186,7 +186,7 @@ def _refuse_options_of_runs(models: Models, form: Form, by: By | None) -> None:
 def curves(
     run: OptionalRunsArgument = None,
     output: FigureOption = Path("curves.svg"),
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
     *,
     where: WhereOption = None,
@@ -220,7 +220,7 @@ def scaling(
     where: WhereOption = None,
     baseline: BaselineOption = None,
     output: FigureOption = Path("scaling.svg"),
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Plot each activation's loss difference against the number of parameters, and give its slope per doubling.

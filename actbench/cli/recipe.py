@@ -39,9 +39,9 @@ TO_START_FROM = {
         "polycom-paper": "PolyCom's own runs, for a cluster: one seed, so no verdict",
         "rebased": "ReBased's associative recall experiment, for a laptop",
         "rebased-paper": "The same at the paper's size, for a GPU",
-        "findings": "RAFT's and PolyCom's claims on the loss: make reproduce",
+        "findings": "Tests RAFT's and PolyCom's loss claims (make reproduce)",
         "league-long": "31 built-in functions against GELU, with tuned learning rates",
-        "gates": "The gates of recent models against SwiGLU, with their sparsity",
+        "gates": "GLU variants of recent LLMs against SwiGLU, with sparsity",
     },
 }
 
@@ -53,7 +53,7 @@ def list_(
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """List recipes and studies to start from, by the name that --recipe and actbench study take.
+    """List suggested recipes and studies. Pass a name to --recipe, or to actbench study run.
 
     Example: actbench recipe list
     """
@@ -80,7 +80,7 @@ def _all_summaries() -> dict[str, dict[str, str]]:
             files["studies"][name] = keys["title"]
         else:
             first_line = path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ")
-            files["recipes"][name] = re.split(r" \(|\. |\.?$", first_line)[0]
+            files["recipes"][name] = re.split(r" \(|\. |\.?$", first_line)[0]  # up to a parenthesis or a full stop
     return files
 
 

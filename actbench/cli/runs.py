@@ -9,9 +9,9 @@ import typer
 from actbench.cli.options import (
     WHICH,
     JsonOption,
-    LookInOption,
     OptionalRunsArgument,
     RunArgument,
+    RunsDirOption,
     RunsOption,
     SetOption,
     WhereOption,
@@ -41,7 +41,7 @@ def list_(
     columns: Annotated[
         str | None, typer.Option(help="Columns to show, comma-separated; any key of the recipe or results works too.")
     ] = None,
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """List runs with their results: all, or those that match.
@@ -83,7 +83,7 @@ def list_(
 def show(
     run: RunArgument,
     verify: Annotated[bool, typer.Option("--verify", help="Compare every file with its recorded sha256.")] = False,
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Show a run's status, results, model, hardware and software versions.
@@ -131,7 +131,7 @@ def remove(
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list what would be removed.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Remove without asking.")] = False,
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Delete runs permanently. Asks first, and refuses active runs and runs that others were derived from.
@@ -312,7 +312,7 @@ def trust(
     updated_code: Annotated[
         bool, typer.Option("--updated-code", help="Also accept that a package's activation has changed since the run.")
     ] = False,
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Allow the Python code in imported runs to run, so that their models can be loaded. Read it first.

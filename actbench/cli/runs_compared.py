@@ -11,9 +11,9 @@ from actbench.cli.options import (
     AllRunsArgument,
     BaselineOption,
     JsonOption,
-    LookInOption,
     MarginOption,
     RunArgument,
+    RunsDirOption,
     RunsOption,
     WhereOption,
     runs_to_compare,
@@ -33,7 +33,7 @@ MAX_STEPS = 10  # maximum number of validation losses printed when comparing two
 def compare(
     a: RunArgument,
     b: Annotated[str, typer.Argument(help="The second run.")],
-    runs: LookInOption = RUNS,
+    runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Show two runs side by side: their recipes, data, machines and results, and whether they are a pair.

@@ -5,7 +5,7 @@ from typing import Annotated
 
 from pydantic import Field, field_validator
 
-from actbench.activations.notation import with_plain_name
+from actbench.activations.notation import with_registered_name
 from actbench.config.section import Positive, Section, Seed, Several
 
 MAX_PARAMETERS = 2000  # per network, since the fitting time is cubic in the parameter count
@@ -30,8 +30,8 @@ class ApproximationSection(Section):
 
     @field_validator("activations")
     @classmethod
-    def _with_plain_names(cls, activations: tuple[str, ...]) -> tuple[str, ...]:
-        return tuple(map(with_plain_name, activations))
+    def _with_registered_names(cls, activations: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(map(with_registered_name, activations))
 
     @property
     def combinations(self) -> list[tuple[str, str, int]]:

@@ -141,7 +141,7 @@ def as_label(text: str) -> str:
         return text
     with suppress(BadInput):
         name, options = name_and_options(text)
-        if not text.startswith(name):  # keep the spelling: "PolyNorm" may be a user's class (`spelt_as_in_runs`)
+        if not text.startswith(name):  # keep the spelling: "PolyNorm" may be a user's class (`as_named_in_runs`)
             name = text.partition("(")[0].rstrip()
         else:
             with suppress(BadInput):  # a user's activation may be named without its file
@@ -152,7 +152,7 @@ def as_label(text: str) -> str:
     return text
 
 
-def spelt_as_in_runs(label: str, activations: Collection[str]) -> str:
+def as_named_in_runs(label: str, activations: Collection[str]) -> str:
     """Respells a name or label to match the runs' `activations`: "RAF (init=relu)" becomes "raf (init=relu)".
 
     A user's own activation matches only by its exact name, and then takes precedence over a built-in one.

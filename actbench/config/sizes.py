@@ -12,7 +12,7 @@ SIZE_KEYS = (
     "model.moe.experts",
 )
 # A larger model usually gets more tokens, larger batches and a lower learning rate.
-FOLLOW_THE_SIZE = (
+SIZE_DEPENDENT_KEYS = (
     "name",
     "budget",
     "batch",
@@ -27,10 +27,10 @@ FOLLOW_THE_SIZE = (
 BESIDE_THE_SIZE = {"batch.length": "context length", "corpus.source": "corpus", "optimizer.kind": "optimiser"}
 
 
-def apart_from_size(settings: Iterable[tuple[str, object]]) -> str:
-    """Serialises a recipe's dotted keys and values, except SIZE_KEYS and FOLLOW_THE_SIZE.
+def size_independent_key(settings: Iterable[tuple[str, object]]) -> str:
+    """Serialises a recipe's dotted keys and values, except SIZE_KEYS and SIZE_DEPENDENT_KEYS.
 
     The result is equal for all model sizes of one set-up.
     """
-    prefixes = tuple(f"{key}." for key in (*SIZE_KEYS, *FOLLOW_THE_SIZE))
+    prefixes = tuple(f"{key}." for key in (*SIZE_KEYS, *SIZE_DEPENDENT_KEYS))
     return str([(key, value) for key, value in settings if not f"{key}.".startswith(prefixes)])

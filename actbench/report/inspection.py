@@ -46,7 +46,7 @@ class Analysis(NamedTuple):
     figures: Mapping[str, tuple[Callable[[Variants, Colours, Path], None], str]]  # file suffix -> (plot, caption)
 
 
-def named_apart(analyses: Iterable[Run], model_names: Mapping[str, str]) -> dict[str, Variant]:
+def variants_by_model_name(analyses: Iterable[Run], model_names: Mapping[str, str]) -> dict[str, Variant]:
     """Groups analysis runs into variants, and returns the variants under names that identify their models.
 
     A name is normally the recipe's name plus the keys that differ. That cannot distinguish two folders called

@@ -45,8 +45,8 @@ from actbench.report.spelling import slug
 from actbench.report.tables.costs import cost_table, speedups_of_report
 from actbench.report.tables.differences import further_differences, stated_differences, tables_by_kind
 from actbench.report.tables.grids import recipe_grid_table, recipes_with_tuned_lr
-from actbench.report.tables.league import league_table
 from actbench.report.tables.main import main_table
+from actbench.report.tables.ranking import ranking_table
 from actbench.report.tables.setup import setup_tables
 from actbench.report.tables.table import Table
 from actbench.report.tables.worth import worth_table
@@ -170,7 +170,7 @@ class Contents:
         for cohort in models + checkpoints:
             activations += self._activations(cohort)
         sections = [
-            Section("ranking", "Ranking", [league_table(comparison_set, recipe_keys)]),
+            Section("ranking", "Ranking", [ranking_table(comparison_set, recipe_keys)]),
             Section("tokens", "Equivalent in training tokens", [worth_table(worth, str(comparison_set.baseline))]),
             Section("loss", "Losses", [main_table(comparison_set, tuned), *losses, *map(_collapsed, loss_tables)]),
             Section("tasks", "Downstream evaluation", tasks_and_texts),

@@ -23,9 +23,9 @@ OPERATORS = {
     "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge,
 }  # fmt: skip
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
-WORD = r"[^\s()'\"=<>~!]+"
-CONDITION = re.compile(rf"""({WORD})\s*(!=|<=|>=|==|[=<>~])\s*('[^']*'|"[^"]*"|{WORD})""")
-WORDS = {"status": get_args(Status), "kind": get_args(Kind)}  # the only values of these keys
+BARE_WORD = r"[^\s()'\"=<>~!]+"
+CONDITION = re.compile(rf"""({BARE_WORD})\s*(!=|<=|>=|==|[=<>~])\s*('[^']*'|"[^"]*"|{BARE_WORD})""")
+ALLOWED_VALUES = {"status": get_args(Status), "kind": get_args(Kind)}  # the only values of these keys
 TRUTH = {"true": "true", "yes": "true", "false": "false", "no": "false"}
 NAME_KEYS = ("activation", "model.activation.name", "model.activation.inner")  # their values name activations
 EQUALITY = ("=", "==", "!=")
@@ -37,57 +37,60 @@ class Condition:
     """One comparison as typed: a key, an operator and a value. The operator ~ means "contains"."""
 
     key: str
-    sign: str
-    typed: str
+    op: str
+    raw_value: str
 
     @cached_property
     def text(self) -> str | None:
         """The value without quotes; None for null."""
-        if self.typed == "null":
+        if self.raw_value == "null":
             return None
-        is_quoted = self.typed[0] in "'\""
-        return self.typed[1:-1] if is_quoted else self.typed
+        is_quoted = self.raw_value[0] in "'\""
+        return self.raw_value[1:-1] if is_quoted else self.raw_value
 
     @cached_property
     def number(self) -> float | None:
         """The value as a number, if it is one; in quotes it is text."""
-        return float(self.typed) if NUMBER.fullmatch(self.typed) else None
+        return float(self.raw_value) if NUMBER.fullmatch(self.raw_value) else None
 
     def matches(self, value: object) -> bool:
         """Whether a run's value satisfies the condition. A missing value equals only null and is unordered."""
         if value is None or self.text is None:
-            return self.sign in EQUALITY and self._holds(is_equal=value is self.text)
-        if self.sign == "~":
+            are_both_null = value is None and self.text is None
+            return self.op in EQUALITY and self._holds(is_equal=are_both_null)
+        if self.op == "~":
             return self.text in as_text(value)
-        if self.sign in EQUALITY and isinstance(value, str):
+        if self.op in EQUALITY and isinstance(value, str):
             # A date matches any time on that day, and a user's activation matches its name without the file.
-            short = value[: len(self.text)] if self.key == "created" else in_file(value)
+            short = value[: len(self.text)] if self.key == "created" else without_file(value)
             return self._holds(is_equal=self.text in (value, short))
-        operation = OPERATORS[self.sign]
+        operation = OPERATORS[self.op]
         if is_number(value):
-            return self.sign == "!=" if self.number is None else bool(operation(value, self.number))
+            if self.number is None:
+                return self.op == "!="  # a number never equals text
+            return bool(operation(value, self.number))
         text = TRUTH.get(self.text.lower(), self.text) if isinstance(value, bool) else self.text
         return bool(operation(as_text(value), text))
 
     def _holds(self, *, is_equal: bool) -> bool:
-        return not is_equal if self.sign == "!=" else is_equal
+        return not is_equal if self.op == "!=" else is_equal
 
     def rows(self, table: Sequence[IndexRow]) -> set[int]:
         """The indices of the matching runs. Raises BadInput for a value that the key cannot have."""
         values = [record.value(self.key) for record in table]
-        if self.sign != "~" and self.text is not None:
+        if self.op != "~" and self.text is not None:
             self._check(self.text, [value for value in values if value is not None])
         condition = self._as_spelt_in({value for value in values if isinstance(value, str)})
         return {i for i, value in enumerate(values) if condition.matches(value)}
 
     def _as_spelt_in(self, values: set[str]) -> Condition:
         """Returns the condition with its activation name spelt as in the runs, unless a run has the typed spelling."""
-        if self.key not in NAME_KEYS or self.text is None or self.text in map(in_file, values):
+        if self.key not in NAME_KEYS or self.text is None or self.text in map(without_file, values):
             return self
         from actbench.activations.spelling import canonical_name  # slow to import, and most listings do not need it
 
         name = canonical_name(self.text, values)
-        return self if name == self.text else replace(self, typed=f"'{name}'")
+        return self if name == self.text else replace(self, raw_value=f"'{name}'")
 
     def _check(self, text: str, values: Sequence[Any]) -> None:
         """Raises BadInput for a value that the key cannot have.
@@ -98,25 +101,26 @@ class Condition:
         types = set(map(type, values))
         if types and types <= {int, float} and self.number is None:
             example = text if NUMBER.fullmatch(text) else "4"
-            hint = f"as in {key}{self.sign}{example}, without quotes"
+            hint = f"as in {key}{self.op}{example}, without quotes"
             raise BadInput(Problem(f"'{key}' holds numbers, but '{text}' is not a number", "--where", hint=hint))
         if types == {dict} and not text.startswith("{"):
             hint = unknown_name_hint("", {f"{key}.{name}" for value in values for name in value})
             raise BadInput(Problem(f"'{key}' is a section: compare one of its keys", "--where", hint=hint))
         if key in ("activation", "model.activation.name") and text.endswith(")"):
             hint = "as in 'activation=poly_norm and model.activation.order=2'"
-            raise BadInput(Problem("an activation's options are keys of their own here", "--where", hint=hint))
-        if self.sign != "!=":
+            raise BadInput(Problem("filter on an activation's options with separate keys", "--where", hint=hint))
+        if self.op != "!=":
             return
         never = f"'{key}' is never '{text}'"
-        names_users_file = in_file(text) != text and not text.startswith("activation-")  # a run's copy has this prefix
-        if names_users_file and text not in values:
-            raise BadInput(Problem(never, "--where", hint=f"the name alone: {in_file(text)}"))
+        # A run stores the user's file as activation-HASH.py, so the original path never matches.
+        is_original_path = without_file(text) != text and not text.startswith("activation-")
+        if is_original_path and text not in values:
+            raise BadInput(Problem(never, "--where", hint=f"the name alone: {without_file(text)}"))
         if types == {bool}:
             if text.lower() not in TRUTH:
                 raise BadInput(Problem(never, "--where", hint=unknown_name_hint(text, TRUTH)))
-        elif key in WORDS and text not in WORDS[key]:
-            raise BadInput(Problem(never, "--where", hint=unknown_name_hint(text, WORDS[key])))
+        elif key in ALLOWED_VALUES and text not in ALLOWED_VALUES[key]:
+            raise BadInput(Problem(never, "--where", hint=unknown_name_hint(text, ALLOWED_VALUES[key])))
 
 
 def matching(table: Sequence[IndexRow], expression: str) -> list[IndexRow]:
@@ -166,9 +170,9 @@ def suggestion(table: Sequence[IndexRow], expression: str) -> str:
     _, conditions = _split(expression)
     for condition in conditions.values():
         values = [record.value(condition.key) for record in table]
-        words = {in_file(value) for value in values if isinstance(value, str)}
-        if condition.sign in ("=", "==") and condition.text and condition.text not in words:
-            hint = did_you_mean(in_file(condition.text), sorted(words))
+        words = {without_file(value) for value in values if isinstance(value, str)}
+        if condition.op in ("=", "==") and condition.text and condition.text not in words:
+            hint = did_you_mean(without_file(condition.text), sorted(words))
             if hint:
                 return hint
     return ""
@@ -212,7 +216,7 @@ def _all_keys(table: Sequence[IndexRow]) -> list[str]:
     return list(dict.fromkeys(keys))
 
 
-def in_file(value: str) -> str:
+def without_file(value: str) -> str:
     """Shortens a user's activation `activation-1f2e3d4c.py:mine` to `mine`; other values are unchanged."""
     return value.rpartition(".py:")[2]
 

@@ -28,7 +28,7 @@ LIBRARIES = ("torch", "lightning", "tokenizers", "datasets", "numpy", "scipy", "
 
 
 @contextlib.contextmanager
-def lock_run(folder: Path) -> Iterator[RunWriter]:
+def claim(folder: Path) -> Iterator[RunWriter]:
     """Creates the folder and holds its lock. Raises BadInput if another process is training into it."""
     from filelock import Timeout
 
@@ -53,7 +53,7 @@ def lock_run(folder: Path) -> Iterator[RunWriter]:
 
 
 class RunWriter:
-    """Writes a run's folder. Only the process that holds the folder's lock may write to it; see `lock_run`."""
+    """Writes a run's folder. Only the process that holds the folder's lock may write to it; see `claim`."""
 
     def __init__(self, folder: Path):
         self.folder = folder
@@ -156,7 +156,7 @@ class PlannedRun(ABC):
         `write` must describe and commit the run. Raises BadInput if another process holds the lock.
         """
         if not self.run.is_finished:
-            with lock_run(self.folder) as writer:
+            with claim(self.folder) as writer:
                 if not self.run.is_finished:  # another process may have finished it meanwhile
                     write(writer)
         return self.run

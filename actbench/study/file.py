@@ -14,7 +14,7 @@ from typing import Any
 
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
-from actbench.config.placement import spelt_as_in_runs
+from actbench.config.placement import as_named_in_runs
 from actbench.config.reading import yaml_source
 from actbench.config.reading.resolve import Source, merge, override_source, read_chain, read_recipe, validate
 from actbench.config.section import Section
@@ -162,12 +162,12 @@ def _with_names_of_runs(study: Study, activations: set[str]) -> Study:
 
     def respelt[S: Section](section: S, *keys: str) -> S:
         labels = {key: getattr(section, key) for key in keys}
-        changed = {key: spelt_as_in_runs(label, activations) for key, label in labels.items() if label is not None}
+        changed = {key: as_named_in_runs(label, activations) for key, label in labels.items() if label is not None}
         return section.model_copy(update=changed)
 
     pair = ("activation", "against")
     parts = {
-        "baselines": {model: spelt_as_in_runs(label, activations) for model, label in study.baselines.items()},
+        "baselines": {model: as_named_in_runs(label, activations) for model, label in study.baselines.items()},
         "claim": study.claim and respelt(study.claim, *pair),
         "claims": tuple(respelt(claim, *pair) for claim in study.claims),
         "comparisons": tuple(respelt(comparison, *pair) for comparison in study.comparisons),

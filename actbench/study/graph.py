@@ -21,7 +21,7 @@ from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.learning_rates import extrapolated_lr
 from actbench.config import Recipe
 from actbench.config.placement import activation_in_label, as_label, short_name
-from actbench.config.sizes import apart_from_size
+from actbench.config.sizes import size_independent_key
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.legacy.compat import candidate_names, folder_of, listing_once, run_folder
@@ -339,7 +339,7 @@ def _extrapolate_largest(nodes: dict[tuple[Path, ...], Node], keys: Sequence[tup
     tuned = {key: node for key in keys if isinstance(node := nodes[key], TunedNode)}
 
     def setup(key: tuple[Path, ...]) -> str:
-        return apart_from_size(flat(tuned[key].plans[0].recipe.model_dump(mode="json")))
+        return size_independent_key(flat(tuned[key].plans[0].recipe.model_dump(mode="json")))
 
     for size_keys in grouped(tuned, setup).values():
         *smaller, largest = sorted(size_keys, key=lambda key: tuned[key].parameters)

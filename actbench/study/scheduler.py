@@ -13,7 +13,7 @@ from pathlib import Path
 from actbench.errors import BadInput
 from actbench.messages import log
 from actbench.report.numbers import duration, plural
-from actbench.store import Run, lock_run
+from actbench.store import Run, claim
 from actbench.study.graph import Graph
 from actbench.study.node import Node
 from actbench.study.pace import Pace, size_of
@@ -217,7 +217,7 @@ class Scheduler:
                 self.unrecorded[run.id] = f"not reached: {reason}"
             elif _failed_at(run.folder) in (None, self.submitted.get(run.id)):  # this attempt has recorded nothing
                 try:
-                    with lock_run(run.folder) as writer:
+                    with claim(run.folder) as writer:
                         writer.fail(reason)
                 except (BadInput, OSError) as error:  # another process trains it, or its folder cannot be written
                     self.unrecorded[run.id] = str(error)

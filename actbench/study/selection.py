@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.suites import TEXTS
-from actbench.config.placement import activation_in_label, short_name, spelt_as_in_runs
+from actbench.config.placement import activation_in_label, as_named_in_runs, short_name
 from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
 from actbench.study.follow_ups import FollowUp
@@ -74,7 +74,7 @@ def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str],
     in_recipes = {node.plans[0].recipe.model.activation_name for node in nodes}
     wanted = set()
     for name in names:
-        wanted.add(name if name in known else short_name(activation_in_label(spelt_as_in_runs(name, in_recipes))))
+        wanted.add(name if name in known else short_name(activation_in_label(as_named_in_runs(name, in_recipes))))
     if wanted - known:
         message = "not the name of an activation, a recipe or a downstream task in this study"
         raise BadInput(

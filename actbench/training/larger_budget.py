@@ -11,7 +11,7 @@ from actbench.config.schema import BudgetSection, CheckpointSection
 from actbench.errors import BadInput
 from actbench.legacy.compat import has_wrong_mixture_weights, run_names, sibling_runs
 from actbench.messages import log
-from actbench.store import Run, RunWriter, lock_run
+from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
 from actbench.store.index import changes
 from actbench.training import checkpoint
@@ -49,7 +49,7 @@ def resume_shorter_run(planned: Plan) -> None:
         _log_why_not_resumed([run for run in siblings if run not in shorter], planned)
         return
     run, state = max(states, key=lambda pair: pair[1]["step"])
-    with lock_run(planned.folder) as writer:
+    with claim(planned.folder) as writer:
         fused_dropout = bool(run.info["hardware"].get("fused_dropout"))  # keeps the same kind of dropout masks
         hardware = replace(planned.hardware, fused_dropout=fused_dropout)
         describe_run(replace(planned, hardware=hardware), writer)

@@ -27,7 +27,7 @@ from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
 from actbench.nn.moe.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.nn.size import size
-from actbench.store import Run, RunWriter, lock_run
+from actbench.store import Run, RunWriter, claim
 from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row, ValidationRow
 from actbench.store.schema import SetLoss
 from actbench.training import checkpoint
@@ -96,7 +96,7 @@ def _pretrain_in_worker(recipe: Recipe, runs: Path, precision: str, resume: bool
 
 def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
     """Locks the run's folder and verifies its checkpoint. Returns False if another process has finished the run."""
-    writer = lock.enter_context(lock_run(planned.folder))
+    writer = lock.enter_context(claim(planned.folder))
     if Run(planned.folder).is_finished:
         return False
     if writer.checkpoint.exists():

@@ -9,7 +9,7 @@ from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import NOTICE, log
 from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK
 from actbench.trial.request import Trial
-from actbench.trial.settings import PLAIN_RECIPE, SHORT_RECIPES, optimizer_of, shipped_name
+from actbench.trial.settings import FALLBACK_RECIPE, SHORT_RECIPES, optimizer_of, shipped_name
 
 DEFAULT_OPTIMIZER = "muon"
 
@@ -43,7 +43,7 @@ def _with_default_recipe(requested: Trial, optimizer: str | None) -> Trial:
 
 
 def _with_short_decoder(trial: Trial, optimizer: str | None) -> Trial:
-    """Returns the trial with the optimiser's recipe for short runs, or PLAIN_RECIPE if --set conflicts with it."""
+    """Returns the trial with the optimiser's recipe for short runs, or FALLBACK_RECIPE if --set conflicts with it."""
     if optimizer is not None:
         if optimizer.lower() not in SHORT_RECIPES:
             raise BadInput(
@@ -53,7 +53,7 @@ def _with_short_decoder(trial: Trial, optimizer: str | None) -> Trial:
     default = replace(trial, recipe=SHORT_RECIPES[DEFAULT_OPTIMIZER])
     if _is_valid(default):  # --set may name the other optimiser, which has another learning rate
         return replace(trial, recipe=SHORT_RECIPES[load_recipe(default.recipe, trial.changes).optimizer.kind])
-    plain = replace(trial, recipe=PLAIN_RECIPE)
+    plain = replace(trial, recipe=FALLBACK_RECIPE)
     if trial.mode is LADDER or trial.quick or not _is_valid(plain):
         return default  # its error is reported later
     log.log(NOTICE, f"training {plain.recipe}, because {default.recipe} is incompatible with your --set options")

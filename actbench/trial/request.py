@@ -22,7 +22,7 @@ from actbench.study.shorter import why_not_shortened
 from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK, THOROUGH, USUAL, Mode
 from actbench.trial.names import digest
 from actbench.trial.scales import Scaled, at_both_scales
-from actbench.trial.settings import PLAIN_RECIPE, Setting, budget_of, optimizer_of
+from actbench.trial.settings import FALLBACK_RECIPE, Setting, budget_of, optimizer_of
 
 VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # the validation schedule if --steps or --minutes sets the length
 # An override applies to every rung of a ladder, and no value of these keys suits them all.
@@ -52,7 +52,7 @@ class Trial:
 
     activations: tuple[str, ...]
     against: tuple[str, ...] = ("gelu",)
-    recipe: Path = PLAIN_RECIPE
+    recipe: Path = FALLBACK_RECIPE
     changes: tuple[str, ...] = ()
     minutes: float | None = None
     steps: int | None = None
@@ -158,7 +158,7 @@ class Trial:
 
         It is kept for the default GPTs of `try`, where twelve validations would take a fifth of the time.
         """
-        return self.recipe == PLAIN_RECIPE or optimizer_of(self.recipe) is not None
+        return self.recipe == FALLBACK_RECIPE or optimizer_of(self.recipe) is not None
 
     def sets(self, key: str) -> bool:
         """Whether `changes` set this key, or a key nested in it."""

@@ -14,7 +14,7 @@ from pathlib import Path
 from types import ModuleType
 
 from actbench.activations import get
-from actbench.activations.notation import split_activations, with_plain_name
+from actbench.activations.notation import split_activations, with_registered_name
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS, runs_folder, user_path
@@ -239,7 +239,7 @@ def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:
     if not isinstance(given, Sequence) or not given or not all(isinstance(name, str) for name in given):
         hint = "the runs train in other processes, so put a function into a file, and name it as 'mine.py:function'"
         raise BadInput(Problem("expected one name or more", argument, hint=hint))
-    return tuple(map(with_plain_name, given))
+    return tuple(map(with_registered_name, given))
 
 
 def _site_options(launcher: str, options: Mapping[str, str], jobs: int | None, runs: Path) -> str:

@@ -16,7 +16,7 @@ from actbench.training.runtime.footprint import parameters
 SHORT_RECIPES = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # short runs, by optimiser
 LONG_RECIPES = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # long runs
 HIGHER_RUNGS = tuple(Path("ladder", name) for name in ("430k", "13m", "35m", "110m"))  # rung 1 is in LONG_RECIPES
-PLAIN_RECIPE = Path("femto/gpt")  # the fallback for overrides that are incompatible with SHORT_RECIPES
+FALLBACK_RECIPE = Path("femto/gpt")  # the fallback for overrides that are incompatible with SHORT_RECIPES
 LONGER = 4  # --thorough has a setting with this many times the training tokens
 
 

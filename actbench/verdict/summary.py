@@ -95,7 +95,7 @@ class Summary:
         for label, runs in grouped(counted(self.runs), self._label).items():
             seeds = sorted({run.seed for run in runs if run.seed}, key=lambda seed: (len(seed), seed))
             ends = f" at {_unit(runs)} {_ends(runs, _unit(runs))}" if _unit(runs) else ""
-            yield f"Read {label}{ends}; seeds: {join(seeds) or 'unknown'}. Its first run ends with {runs[0].line}"
+            yield f"Results of {label}{ends}; seeds: {join(seeds) or 'unknown'}. Its first run ends with {runs[0].line}"
         if self.metric.name in TRAINING_LOSSES:
             yield f"In most trainers, {self.metric.name} is the training loss, not a validation loss."
         if later := next((run for run in counted(self.runs) if run.later_metric), None):
@@ -119,7 +119,7 @@ class Summary:
         if any(min(finding.n_seeds) < ENOUGH_PAIRS for finding in tested):
             yield (
                 f"This command gives a verdict from as few as {FEWEST_SEEDS} seeds, and assumes that seed noise is "
-                f"normally distributed. try, studies and runs test require {ENOUGH_PAIRS} paired seeds."
+                f"normally distributed. The other actbench commands require {ENOUGH_PAIRS} paired seeds."
             )
 
     def _sentences(self) -> list[str]:

@@ -14,7 +14,7 @@ from actbench.evaluation.load import load
 from actbench.report.caveats import caveats
 from actbench.report.claims import claim_text
 from actbench.report.tables.differences import result_tables
-from actbench.report.tables.league import league_table
+from actbench.report.tables.ranking import ranking_table
 from actbench.study import open_study
 from actbench.training.hf.export_model import export_model
 from support.faults import refusal
@@ -101,7 +101,7 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
     both = "relu (based attention)"
     family = compare_runs(runs, "gelu", stated=[PlannedComparison(activation=both, against="gelu")])
     assert "than gelu (based attention)," in claim_text(Claim(text="It is better.", activation=both), family).tested
-    tables = {table.name: table.to_text(300) for table in [league_table(family, ()), *result_tables(family)]}
+    tables = {table.name: table.to_text(300) for table in [ranking_table(family, ()), *result_tables(family)]}
     for name in ("league", "pretraining-differences"):
         assert f"{both} − gelu (based attention)" in tables[name]
     assert family.all[-1].stated and family.all[-1].partner.label == "gelu"

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from actbench.activations.describe import graph_with_derivative
+from actbench.activations.describe import sample_with_derivative
 from support import fake_runs
 from support.commands import command
 
@@ -20,16 +20,16 @@ def in_place(x):
 
 @pytest.mark.parametrize("name", ["raf", "poly_norm", "swiglu", "poly_norm_glu", "rbf"])
 def test_the_derivative_is_the_slope_of_the_curve(name):
-    graph = graph_with_derivative(name, {})
+    graph = sample_with_derivative(name, {})
     np.testing.assert_allclose(graph.derivative[1:-1], np.gradient(graph.y, graph.x)[1:-1], atol=5e-3)
     assert np.ptp(graph.derivative) > 0.5
 
 
 def test_a_users_function_has_its_exact_derivative(write):
     file = write(CODE, "mine.py")
-    graph = graph_with_derivative(f"{file}:f", {})
+    graph = sample_with_derivative(f"{file}:f", {})
     np.testing.assert_allclose(graph.derivative, np.cos(graph.x), atol=1e-6)
-    assert set(graph_with_derivative(f"{file}:in_place", {}).derivative) == {3}
+    assert set(sample_with_derivative(f"{file}:in_place", {}).derivative) == {3}
 
 
 def test_the_figure_names_its_axes_and_functions(write):

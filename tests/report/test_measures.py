@@ -28,7 +28,7 @@ from actbench.report.figures.results import _dots
 from actbench.report.findings import findings
 from actbench.report.page import StudyText
 from actbench.report.tables.by_task import suite_tables
-from actbench.report.tables.league import league_table
+from actbench.report.tables.ranking import ranking_table
 from actbench.report.tables.verdicts import verdicts_table
 from actbench.study import Changes, Study, load_study
 from actbench.study.selection import select
@@ -188,7 +188,7 @@ def test_neither_the_league_nor_a_dot_judges_a_loss_that_fails_its_control(tmp_p
     for activation, plus in {"swiglu": 0, "gelu": 1, "relu": -1, "silu": -0.001}.items():
         runs += losses(tmp_path, activation, plus, name="whole", layers=1, steps=20)
     comparison_set = compared(runs)
-    assert [row.values["group"] for row in league_table(comparison_set, ()).rows] == ["baseline", *["no verdict"] * 3]
+    assert [row.values["group"] for row in ranking_table(comparison_set, ()).rows] == ["baseline", *["no verdict"] * 3]
     assert {dot.label for dot in _dots(comparison_set.pretraining) if dot.filled} == {"swiglu"}
     assert "margin" not in on(comparison_set).brief
 

@@ -19,7 +19,7 @@ from actbench.analysis.comparisons import compare_runs
 from actbench.report.page import StudyText, write_report
 from actbench.report.sections import slug
 from actbench.report.tables.costs import cost_table
-from actbench.report.tables.league import league_table
+from actbench.report.tables.ranking import ranking_table
 from actbench.store import list_runs
 from support import fake_runs
 from support.paths import TESTS
@@ -90,7 +90,7 @@ def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_gro
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 6, **losses, "geglu": [4.0, 4.001, 4.002]}, layers=1)
     for run in runs[6:12]:  # silu: half as fast, but for one lucky run and one on a busy machine
         run.summary["tokens_per_second"] /= {0: 1, 1: 10}.get(run.seed, 2)
-    rows = list(csv.DictReader(league_table(compare_runs(runs, "gelu"), ["optimizer.lr"]).to_csv().splitlines()))
+    rows = list(csv.DictReader(ranking_table(compare_runs(runs, "gelu"), ["optimizer.lr"]).to_csv().splitlines()))
     assert [row["activation"] for row in rows] == ["silu", "gelu", "mish", "swiglu", "relu", "tanh", "geglu"]
     assert rows.pop()["group"] == "too few seeds"
     assert [row["group"] for row in rows] == ["better", "baseline", "not shown", "not shown", "worse", "worse"]
@@ -99,7 +99,7 @@ def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_gro
     assert costs["silu"]["speed_ratio"] == 0.5, "the median"
     comparison_set = compare_runs(runs, "gelu")
     titles = " ".join(
-        column.title for column in (*league_table(comparison_set, []).columns, *cost_table(comparison_set).columns)
+        column.title for column in (*ranking_table(comparison_set, []).columns, *cost_table(comparison_set).columns)
     )
     assert "speed ×" not in titles and "seconds" not in titles, "the runs may have shared the cores"
 

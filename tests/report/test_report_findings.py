@@ -11,7 +11,7 @@ from actbench.report.claims import claim_text
 from actbench.report.findings import ONE_CHECKPOINT, describe_runs, findings
 from actbench.report.provenance import facts_table, hashes_table, runs_table
 from actbench.report.tables.differences import result_tables
-from actbench.report.tables.league import league_table
+from actbench.report.tables.ranking import ranking_table
 from actbench.report.tables.verdicts import verdicts_table
 from support import fake_runs
 from support.fake_runs import pairs
@@ -109,7 +109,7 @@ def test_a_variant_whose_runs_all_failed_is_named_and_no_other_takes_its_label(t
         "No run of raf has a result (failed or unfinished).",
     ]
     assert comparison_set.cohorts[0].find_variant("raf") is None
-    assert league_table(comparison_set, []).notes[-1] == "bert-nano: no finished run of raf."
+    assert ranking_table(comparison_set, []).notes[-1] == "bert-nano: no finished run of raf."
 
 
 def test_a_score_that_is_not_finite_is_left_out(tmp_path):

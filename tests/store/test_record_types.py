@@ -8,7 +8,7 @@ from typing import get_args, is_typeddict
 
 import pytest
 
-from actbench.store import Run, lock_run, rows, schema
+from actbench.store import Run, claim, rows, schema
 from support import fake_runs
 from support.faults import refusal
 from support.paths import ROOT
@@ -87,7 +87,7 @@ def test_every_kind_of_run_and_row_is_checked(tmp_path):
 
 
 def test_divergence_is_a_field_and_older_failures_are_read_by_their_message(tmp_path):
-    with lock_run(tmp_path) as writer:
+    with claim(tmp_path) as writer:
         writer.fail("in other words", diverged=True)
         assert Run(tmp_path).diverged
         writer.fail("a user's error: the patience is no longer finite")

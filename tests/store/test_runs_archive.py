@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from actbench.errors import BadInput
-from actbench.store import Run, lock_run
+from actbench.store import Run, claim
 from actbench.store.archive import SUMS, export, import_archive
 from support.commands import command
 from support.fake_runs import OWN, finetune, perplexity, pretrain, pretrain_summary, transfer
@@ -31,7 +31,7 @@ def run(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     folder = pretrain(RUNS, finished=False, steps=20).folder
     (folder / "model.safetensors").write_bytes(random.Random(0).randbytes(20_000))
-    with lock_run(folder) as writer:
+    with claim(folder) as writer:
         run = writer.commit(pretrain_summary(3.0, 20))
     for name in ("checkpoints/last.ckpt", "figures/curves.svg", ".hidden"):
         (folder / name).parent.mkdir(exist_ok=True)

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 import actbench
 from actbench.config import load_recipe
 from actbench.errors import BadInput
-from actbench.store import lock_run
+from actbench.store import claim
 from actbench.store.index import INDEX, IndexRow, records
 from actbench.store.query import matching
 from support.commands import command
@@ -55,7 +55,7 @@ def test_runs_are_selected_by_columns_recipe_and_results(runs):
 
 def test_a_run_is_shown_with_its_failure_or_its_fine_tuning(runs):
     (failed,), (tuned,) = (matching(records(runs)[0], where) for where in ("activation=Cube", "task=cola"))
-    with lock_run(failed.folder) as writer:
+    with claim(failed.folder) as writer:
         writer.fail("out of memory")
     assert "out of memory" in command("runs", "show", failed.folder).stdout
     assert re.search(r"\nlr +0.0001\n", command("runs", "show", tuned.folder).stdout)
@@ -94,7 +94,7 @@ def test_typing_mistakes_get_a_hint(runs):
 
 def test_the_index_follows_every_change_and_spares_reading(runs):
     (unfinished,) = matching(records(runs)[0], "status=interrupted")
-    with lock_run(unfinished.folder) as writer:
+    with claim(unfinished.folder) as writer:
         assert listed(runs, "--where", "status=running") == ["Cube"]
         for loss in (1.0, 2.0):
             writer.commit({"validation_loss": loss})

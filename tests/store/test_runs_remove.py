@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from actbench.store import list_runs, lock_run
+from actbench.store import claim, list_runs
 from actbench.store.remove import remove
 from support.commands import COMMAND, command
 from support.fake_runs import finetune, pretrain, transfer
@@ -45,7 +45,7 @@ def test_nothing_is_removed_without_a_yes():
 
 def test_a_run_in_training_stays():
     run = pretrain(RUNS, finished=False)
-    with lock_run(run.folder):
+    with claim(run.folder):
         assert "is being trained" in rm(run.id, "--dry-run", check=2).stderr
         assert "is being trained" in refusal(remove, run), "training may begin after the check"
     assert rm(run.id).stdout == f"{run.id}\n" and left() == set()
@@ -103,5 +103,5 @@ def test_a_kill_leaves_no_half_of_a_run_and_the_next_removal_cleans_up():
     for name in ("..index.old.partial", "..index.new.partial"):
         (RUNS / name).touch()
     os.utime(RUNS / "..index.old.partial", (0, 0))
-    with lock_run(RUNS / ".arriving-1"):  # another process's import
+    with claim(RUNS / ".arriving-1"):  # another process's import
         assert rm(other.id) and left() == {".arriving-1", "..index.new.partial"}

@@ -16,7 +16,7 @@ from actbench.analysis.from_runs import observations_of
 from actbench.errors import BadInput
 from actbench.evaluation.load import load
 from actbench.evaluation.zero_shot.scoring import Scorer
-from actbench.store import Run, find_run, identity_hash, lock_run
+from actbench.store import Run, claim, find_run, identity_hash
 from actbench.store.atomic import replacing
 from actbench.training.results import describe_run
 from support import fake_runs
@@ -26,7 +26,7 @@ from support.pretraining import plan_run
 
 
 def make(root, name, finished=True):
-    with lock_run(root / name) as writer:
+    with claim(root / name) as writer:
         writer.describe({"kind": "pretrain"})
         writer.log({"step": 1, "kind": "epoch", "loss": 2.0})
         return writer.commit({"validation_loss": 2.0}) if finished else Run(writer.folder)
@@ -88,11 +88,11 @@ def test_status_follows_the_folder_also_on_a_read_only_disk(tmp_path, monkeypatc
             return run.status
 
     assert status() == "interrupted"
-    with lock_run(run.folder) as writer:
-        assert status() == "running" and "another process is training" in refusal(lock_run(run.folder).__enter__)
+    with claim(run.folder) as writer:
+        assert status() == "running" and "another process is training" in refusal(claim(run.folder).__enter__)
         writer.fail("no room")
     assert (status(), run.failure) == ("failed", "no room")
-    with lock_run(run.folder) as writer:
+    with claim(run.folder) as writer:
         writer.commit({})
     assert (status(), run.failure) == ("finished", "")
 
@@ -109,7 +109,7 @@ def test_changed_and_missing_files_are_noticed_and_hidden_ones_are_no_part_of_a_
 
 
 def test_a_torn_row_is_left_out_and_rows_past_the_checkpoint_are_dropped(tmp_path):
-    with lock_run(tmp_path) as writer:
+    with claim(tmp_path) as writer:
         writer.metrics_path.write_text('{"step": 1, "kind": "a"}\n{"step": 2, "kind": "a"}\n{"step": 3, "lo')
         assert [row["step"] for row in Run(tmp_path).metrics()] == [1, 2]
         writer.keep_metrics_until(1)
@@ -123,7 +123,7 @@ def test_identity_does_not_depend_on_the_order_of_keys():
 
 
 def finish(planned):
-    with lock_run(planned.folder) as writer:
+    with claim(planned.folder) as writer:
         describe_run(planned, writer)
         return writer.commit(fake_runs.pretrain_summary(5.0, 12))
 

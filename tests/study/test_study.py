@@ -12,7 +12,7 @@ from actbench.data.tasks.probes import build_probes
 from actbench.errors import Interrupted
 from actbench.legacy import compat
 from actbench.messages import log, sent_to
-from actbench.store import Run, list_runs, lock_run
+from actbench.store import Run, claim, list_runs
 from actbench.study import tasks
 from actbench.study.estimate import estimate
 from actbench.study.launchers.local import LocalLauncher
@@ -188,10 +188,10 @@ def test_a_run_that_another_process_holds_is_waited_for(study, monkeypatch):
     (node,) = graph.nodes
     monkeypatch.setattr(tasks.log, "warning", lambda message: other.close())
     monkeypatch.setattr("actbench.store.writer.LOCK_TIMEOUT_S", 0)
-    other.enter_context(lock_run(node.run.folder))
+    other.enter_context(claim(node.run.folder))
     assert tasks.perform(*graph.next_tasks(node, retry=False), graph.runs) == TaskResult() and node.run.manifest
     (evaluation,) = graph.next_tasks(node, retry=False)
-    other.enter_context(lock_run(graph.runs / evaluation.run_ids[0])).fail("no room")
+    other.enter_context(claim(graph.runs / evaluation.run_ids[0])).fail("no room")
     assert (
         tasks.perform(evaluation, graph.runs) == TaskResult()
         and Run(graph.runs / evaluation.run_ids[0]).failure == "no room"

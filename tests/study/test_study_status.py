@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from actbench.store import lock_run
+from actbench.store import claim
 from actbench.store.atomic import write_json
 from actbench.study import Changes, graph, load_study, open_study, tasks
 from actbench.study.estimate import estimate
@@ -91,12 +91,12 @@ def test_the_status_shows_every_state(path, monkeypatch, capfd):
     study = planned(path)
     gelu, raf = (node.run for node in study.nodes)
     assert json.loads(command("study", "status", path, "--json").stdout)["counts"] == {"to do": 2, "waiting": 4}
-    with lock_run(gelu.folder) as writer:
+    with claim(gelu.folder) as writer:
         writer.log({"kind": "train", "step": 3, "seconds": 1.0, "loss": 5.5, "tokens": 9, "tokens_per_second": 128.0})
         line = status(study)[0]
     assert (line.state, line.done, line.total, line.loss, line.seconds_left) == ("running", 3, STEPS, 5.5, 2.0)
     assert status(study)[0].state == "interrupted"
-    with lock_run(raf.folder) as writer:
+    with claim(raf.folder) as writer:
         writer.fail("no room")
     monkeypatch.setattr("actbench.study.record.write_report", mock.Mock())
     monkeypatch.setattr("actbench.cli.study.sleep", lambda seconds: carry_out(path))

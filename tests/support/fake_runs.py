@@ -9,7 +9,7 @@ from safetensors.numpy import save_file
 
 from actbench.activations import create
 from actbench.analysis.grids import GRID_SEED
-from actbench.store import FINDINGS, Run, identity_hash, lock_run
+from actbench.store import FINDINGS, Run, claim, identity_hash
 from actbench.store.atomic import write_json
 
 TOKENS_PER_STEP = 4096
@@ -47,7 +47,7 @@ def pretrain(
     full["model"]["activation_overrides"] = overrides or full["model"]["activation_overrides"]
     folder = root / f"{name}-{identity_hash({'recipe': full})}"
     final = loss if loss is not None else 5.0 + GAIN.get(activation, 0.0) + _luck(activation, seed)
-    with mock.patch("os.fsync"), lock_run(folder) as writer:  # waiting for the disk would double the time
+    with mock.patch("os.fsync"), claim(folder) as writer:  # waiting for the disk would double the time
         writer.describe(_pretrain_info(full, activation, parameters))
         if copy_of_own is not None:
             (folder / OWN).write_text(copy_of_own, encoding="utf-8")
@@ -142,7 +142,7 @@ def analysis(root, parent, name, findings):
 
 
 def follow_up(folder, parent, about, result):
-    with mock.patch("os.fsync"), lock_run(folder) as writer:
+    with mock.patch("os.fsync"), claim(folder) as writer:
         writer.describe({"parent": parent.id, **{key: parent.info[key] for key in SHARED}, **about})
         return writer.commit({"seconds": 1.0, **result})
 
@@ -150,7 +150,7 @@ def follow_up(folder, parent, about, result):
 def failed_copy(run):
     """The run as it would be if it had failed."""
     folder = run.folder.with_name(f"{run.id}-failed")
-    with mock.patch("os.fsync"), lock_run(folder) as writer:
+    with mock.patch("os.fsync"), claim(folder) as writer:
         writer.describe({**run.info, "id": folder.name})
         writer.fail("out of memory")
     return Run(folder)
@@ -159,7 +159,7 @@ def failed_copy(run):
 def reseal(run):
     """Records a finished run's files as they are now, after a test has written into them."""
     summary = json.loads((run.folder / "manifest.json").read_text())["summary"]
-    with lock_run(run.folder) as writer:
+    with claim(run.folder) as writer:
         writer.commit(summary)
     for read in ("info", "_manifest", "summary"):
         vars(run).pop(read, None)

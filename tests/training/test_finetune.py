@@ -21,7 +21,7 @@ from actbench.evaluation import text
 from actbench.evaluation.predict import encode_examples
 from actbench.legacy.compat import predates_clipping
 from actbench.messages import sent_to
-from actbench.store import Run, lock_run
+from actbench.store import Run, claim
 from actbench.study import open_study
 from actbench.training.finetuning import finetune as training
 from actbench.training.runtime import hardware
@@ -137,7 +137,7 @@ def test_a_run_that_fails_or_that_another_process_trains_stops_no_other(encoder,
     diverging = plans(encoder, tmp_path, lr=1e38, accumulate=2)
     in_last_step = plans(encoder, tmp_path, lr=1e38, tune="head", batch_size=64)
     messages = []
-    with lock_run(locked.folder), sent_to(messages.append):
+    with claim(locked.folder), sent_to(messages.append):
         runs = list(training.finetune([locked, *diverging, *in_last_step, good]))
     assert [run.status for run in runs] == ["interrupted", "failed", "failed", "finished"]
     assert "another process is training" in messages[0]
@@ -286,7 +286,7 @@ def test_the_command_fails_and_says_whether_a_run_failed_or_is_trained_elsewhere
     with pytest.raises(RunFailed, match=r"failed: .*-mnli-all-s0-"):
         glue(settings=["lr=1e38"])
     (folder,) = (tmp_path / "runs").glob("*-mnli-all-s0-*")
-    with lock_run(folder), pytest.raises(RunFailed, match=f"^left to another process: {folder.name}$"):
+    with claim(folder), pytest.raises(RunFailed, match=f"^left to another process: {folder.name}$"):
         glue(settings=["lr=1e38"])
 
 

@@ -338,7 +338,7 @@ def test_a_block_that_alone_has_biases_is_not_said_to_beat_the_baseline(result):
         (
             -0.05,
             (-0.02,),
-            "0.050 nats lower than gelu's in the short runs, and still 0.020 lower in the long runs. The rest of the",
+            "0.050 nats lower than gelu's in the short runs, and 0.020 lower in the long runs, so the gain shrank",
         ),
         (-0.02, (-0.02,), "in the short runs, and still 0.020 lower in the long runs. silu beats gelu"),
         (-0.02, (-0.05,), "in the short runs, and 0.050 lower in the long runs, so the gain grew."),

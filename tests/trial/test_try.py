@@ -17,7 +17,7 @@ from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
 from actbench.report.page import write_report
-from actbench.store import Run, lock_run
+from actbench.store import Run, claim
 from actbench.study import load_study, open_study, run_study
 from actbench.study.pairing import check_device
 from actbench.study.tasks import perform
@@ -176,7 +176,7 @@ def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe
 def test_a_diverged_run_is_counted_against_the_forms_that_rest_on_it(tiny_recipe, failing, label, standing):
     request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
     graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
-    with lock_run(graph.nodes[failing].run.folder) as writer:
+    with claim(graph.nodes[failing].run.folder) as writer:
         writer.fail("no longer finite", diverged=True)
     run_study(graph, Here(graph.runs))
     _, silu = trial_results(request, graph)

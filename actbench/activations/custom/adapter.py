@@ -144,14 +144,14 @@ def as_activation(original: Any, name: str) -> type[Activation] | None:
         return None
     key = (id(original), name)
     if key not in _WRAPPED:
-        cls = _wrap_plain(original, name)
+        cls = _wrap(original, name)
         cls.by_options = {}
         _WRAPPED[key] = (original, cls)  # the reference keeps Python from reusing the original's id
     _, wrapped = _WRAPPED[key]
     return wrapped
 
 
-def _wrap_plain(original: Any, name: str) -> type[Plain]:
+def _wrap(original: Any, name: str) -> type[Plain]:
     """Creates a subclass of Plain whose `call` method runs the original."""
     body = {key: getattr(original, key) for key in COPIED_ATTRIBUTES if hasattr(original, key)}
     body["name"] = name

@@ -16,7 +16,7 @@ from torch import Tensor
 from torch.autograd import gradcheck
 
 from actbench.activations import registry
-from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block, with_required_index
+from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block, with_required_layer_index
 from actbench.activations.base import Activation
 from actbench.activations.constructor import is_gated, suitable_width
 from actbench.activations.custom.blocks.blueprint import BlockFactory
@@ -70,7 +70,7 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     """
     cls = registry.get(name)
     if options and is_block(options):  # raises an error that names any missing option
-        example(name, with_required_index(cls, options), SMALL_WIDTH)
+        example(name, with_required_layer_index(cls, options), SMALL_WIDTH)
 
     def explained(problem: Problem) -> Problem:
         if problem.kind == "no option" and looks_like_block(name, options or {}):
@@ -78,7 +78,9 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
         return replace(problem, key=f"{name}.{problem.key}")
 
     with rewriting_problems(explained):
-        subject = Subject(cls, validate_options(cls, expand_single(name, with_required_index(cls, options or {}))))
+        subject = Subject(
+            cls, validate_options(cls, expand_single(name, with_required_layer_index(cls, options or {})))
+        )
     start = _verdict("made", subject)
     if start.status == "fail":
         if options:

@@ -23,7 +23,7 @@ BY_HAND = "build it as nn.Sequential(up, nn.GELU(), down), 1.5 times as wide, an
 
 
 @contextlib.contextmanager
-def made_plain(model: nn.Module, where: str | Sequence[str] | None) -> Iterator[list[str]]:
+def converted_to_ungated(model: nn.Module, where: str | Sequence[str] | None) -> Iterator[list[str]]:
     """Converts the gated blocks that match the name patterns in `where`. Reverts on an exception.
 
     Yields the name patterns that select the same activations after the conversion.
@@ -36,7 +36,7 @@ def made_plain(model: nn.Module, where: str | Sequence[str] | None) -> Iterator[
         yield [glob.escape(name) for name in names]
 
 
-def plain_as_saved(
+def ungated_as_saved(
     model: nn.Module, state: Mapping[str, Tensor], activations: Sequence[str]
 ) -> contextlib.AbstractContextManager[None]:
     """Replaces the model's gated blocks with the ungated blocks saved in `state`. Reverts on an exception.

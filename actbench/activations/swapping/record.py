@@ -18,7 +18,7 @@ from torch import Tensor
 from actbench.activations.base import UNSCALED, Activation, Scale
 from actbench.activations.functions.gated import GateOf
 from actbench.activations.options import create_with
-from actbench.activations.registry import is_import_path, plain_name, source_file
+from actbench.activations.registry import is_import_path, registered_name, source_file
 from actbench.errors import BadInput, Problem
 
 # The record's state-dict key. It doubles as a hint: when a model without the swapped activation loads the checkpoint,
@@ -45,7 +45,7 @@ class SwapRecord(BaseModel):
 
     def build(self, seed: int = 0) -> Activation:
         """Returns a new activation on the CPU. Raises BadInput for an unknown name or invalid options."""
-        if plain_name(self.name) != self.name:  # a plug-in's "PolyNorm" is not the built-in poly_norm
+        if registered_name(self.name) != self.name:  # a plug-in's "PolyNorm" is not the built-in poly_norm
             raise BadInput(Problem(f"unknown activation '{self.name}'", hint="install the plug-in that provides it"))
         with fp32_by_default():
             activation = create_with(self.name, {**self.options, **self.fitted}, self.width, seed)

@@ -19,7 +19,7 @@ from actbench.activations.swapping.adapters import active_adapter, is_of_adapter
 from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.code_hashes import check_code_hashes
 from actbench.activations.swapping.observation import evaluating
-from actbench.activations.swapping.plain_blocks import plain_as_saved
+from actbench.activations.swapping.plain_blocks import ungated_as_saved
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
 from actbench.activations.swapping.slots import PEFT_COPY, Slot, all_slots, install, undone_on_error
 from actbench.activations.swapping.state import rebuild, refuse_code
@@ -47,7 +47,7 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
         of_adapter = is_of_adapter(prefixes[0])
         if of_adapter and len(getattr(model, "peft_config", ())) > 1:
             raise BadInput(SEVERAL_ADAPTERS)
-        stack.enter_context(plain_as_saved(model, state, prefixes))
+        stack.enter_context(ungated_as_saved(model, state, prefixes))
 
         activations: dict[Slot, Activation] = {}
         with evaluating(model), torch.device("cpu"), torch.inference_mode(False):

@@ -18,7 +18,7 @@ from actbench.activations.registry import get, is_built_in
 from actbench.activations.swapping.slots import Slot
 from actbench.errors import BadInput, Problem
 
-PLAIN = "down(act(up(x)))"
+UNGATED = "down(act(up(x)))"
 GATED = "down(act(gate(x)) * up(x))"
 # The function applied to the gate.
 GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}
@@ -42,7 +42,7 @@ def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | No
     optimizer = f"optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=lr{lr_argument}))"
     if not is_gated(get(name), options):
         plain = f"actbench.swap(model, {quoted}, from_scratch=True, plain_blocks=True{scaled})"
-        return [f"# gated blocks (as in LLaMA) become ungated, same size: {PLAIN}", plain, optimizer]
+        return [f"# gated blocks (as in LLaMA) become ungated, same size: {UNGATED}", plain, optimizer]
     return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
 
 
@@ -56,7 +56,7 @@ def check_blocks(
     """
     if not is_gated(get(name), options):
         if from_scratch and not may_keep_gates and any(slot.is_gated for slot in slots):
-            message = f"try trains '{name}' in ungated blocks, {PLAIN}, but this model's are gated, {GATED}"
+            message = f"try trains '{name}' in ungated blocks, {UNGATED}, but this model's are gated, {GATED}"
             hint = "add plain_blocks=True to replace the blocks, or plain_blocks=False to put it into their gates"
             raise BadInput(Problem(message, hint=hint))
         return

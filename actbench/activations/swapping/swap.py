@@ -35,7 +35,7 @@ from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.downstream import check_downstream, check_products
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.optimizers import watch_optimizers
-from actbench.activations.swapping.plain_blocks import made_plain
+from actbench.activations.swapping.plain_blocks import converted_to_ungated
 from actbench.activations.swapping.ranks import check_unwrapped, share_initial_state
 from actbench.activations.swapping.record import SwapRecord, fp32_by_default, record_of
 from actbench.activations.swapping.scratch import check_blocks, options_in_slot, takes_value
@@ -158,7 +158,7 @@ def swap(
     if plain_blocks and adapter:
         raise BadInput(Problem("an adapter cannot save whole blocks", key="plain_blocks", hint="leave it out"))
     old_parameters = list(model.parameters())
-    blocks = made_plain(model, where) if plain_blocks else nullcontext(where)
+    blocks = converted_to_ungated(model, where) if plain_blocks else nullcontext(where)
     with blocks as where, torch.inference_mode(False), torch.no_grad(), evaluating(model):
         slots = all_slots(model)
         chosen = choose(model, slots, where)

@@ -26,10 +26,10 @@ def with_options_as_keys(source: Source) -> Source:
     """Returns the source with options in an activation's name moved to keys next to `name`. Raises BadInput."""
     source = with_name_as_key(source)
     has_options = any("(" in spec["name"] or "(" in str(spec.get("inner")) for _, spec in _activations(source))
-    return with_plain_names(source) if has_options else source
+    return with_registered_names(source) if has_options else source
 
 
-def with_plain_names(source: Source) -> Source:
+def with_registered_names(source: Source) -> Source:
     """Returns the source with each activation under its registered name, and its options as keys. Raises BadInput.
 
     If the source names an activation, this imports the activations, and therefore torch.

@@ -9,7 +9,7 @@ import json
 from collections.abc import Collection
 
 from actbench.activations import get
-from actbench.activations.arguments import PER_LAYER, is_block, open_indices, with_required_index
+from actbench.activations.arguments import PER_LAYER, is_block, open_indices, with_required_layer_index
 from actbench.activations.constructor import suitable_width
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
 from actbench.config.placement import placement, with_layer_specs
@@ -25,7 +25,7 @@ def with_layer_indices(model: BertSection | GptSection, trained: Collection[str]
 
     def numbered[Spec: (ActivationSpec, ActivationOverride)](spec: Spec) -> Spec:
         cls: type = get(spec.name)
-        options = with_required_index(cls, spec.__pydantic_extra__ or {})
+        options = with_required_layer_index(cls, spec.__pydantic_extra__ or {})
         for key in unset_indices(model, spec.name):
             if key in options or spec.name in trained:
                 continue

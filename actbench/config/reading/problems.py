@@ -8,7 +8,7 @@ from typing import Annotated, Any, Union, get_args, get_origin
 from pydantic import BaseModel, ValidationError
 
 from actbench.activations import get, option_problems
-from actbench.activations.arguments import BLOCK, LAYER_INDICES, is_block, with_required_index
+from actbench.activations.arguments import BLOCK, LAYER_INDICES, is_block, with_required_layer_index
 from actbench.activations.constructor import is_gated
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
@@ -215,7 +215,7 @@ def _option_problems(spec: Any, section: type[BaseModel], slots: list[str]) -> l
     options = {key: value for key, value in spec.items() if key not in section.model_fields}
     faults = option_problems(name, options)
     if POOLER not in slots and any(key in LAYER_INDICES for key, _, _ in faults):
-        faults = option_problems(name, with_required_index(get(name), options))
+        faults = option_problems(name, with_required_layer_index(get(name), options))
     problems = [Problem(message, key=key, hint=hint) for key, message, hint in faults]
     if POOLER in slots and is_block(options):
         return [Problem("the pooler has no feed-forward block", key=BLOCK)]

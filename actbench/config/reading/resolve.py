@@ -9,12 +9,12 @@ import yaml
 from pydantic import BaseModel, ValidationError
 
 from actbench.activations import expand
-from actbench.activations.registry import plain_name
+from actbench.activations.registry import registered_name
 from actbench.activations.spelling import folded
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
 from actbench.config.placement import POOLER, is_scaled, placement, selected_slots, slot_names
 from actbench.config.reading import yaml_source
-from actbench.config.reading.activation_names import ACTIVATION, with_options_as_keys, with_plain_names
+from actbench.config.reading.activation_names import ACTIVATION, with_options_as_keys, with_registered_names
 from actbench.config.reading.layer_index import with_layer_indices
 from actbench.config.reading.problems import activation_problems, explain
 from actbench.config.reading.yaml_source import Source, children
@@ -200,7 +200,7 @@ def merge(base: Source, over: Source) -> Source:
     A mapping whose keys are list indices is merged into those items of the list. In the result, activations have their
     registered names, and their options are separate keys.
     """
-    return with_plain_names(_merge_as_spelt(base, over))
+    return with_registered_names(_merge_as_spelt(base, over))
 
 
 def _merge_as_spelt(base: Source, over: Source) -> Source:
@@ -239,7 +239,9 @@ def _are_spellings(first: Any, second: Any) -> bool:
     """Whether these are two different spellings of one activation's name, as raf and RAF are."""
     if not (isinstance(first, str) and isinstance(second, str)) or first == second:
         return False
-    return folded(first) == folded(second) and plain_name(first) == plain_name(second)  # `plain_name` imports torch
+    return folded(first) == folded(second) and registered_name(first) == registered_name(
+        second
+    )  # `registered_name` imports torch
 
 
 def validate[S: BaseModel](source: Source, model: type[S]) -> S:

@@ -52,14 +52,14 @@ def _in_small_parts(blocks: Iterable[str]) -> Iterator[str]:
 # Words whose tokens do not depend on the text around them. ASCII punctuation is a word of its own, so that "word," and
 # "word" share a cache entry. The apostrophe is an exception, because GPT-2 treats contractions like 's as words.
 _MARK = r"[!-&(-/:-@\[-`{-~]"
-_PLAIN = r"[A-Za-z0-9]"  # ASCII only, because a combining accent might follow another letter
+_ASCII_ALPHANUMERIC = r"[A-Za-z0-9]"  # ASCII only, because a combining accent might follow another letter
 
 
 def _space_and_word(not_spaces: str) -> tuple[str, str]:
     """Patterns of white space and of a word; `not_spaces` are white space to Python, but not to the tokenizer."""
     space = rf"[^\S{not_spaces}]"
     solid = rf"[\S{not_spaces}]"
-    return space, rf"(?:{_PLAIN}++(?={_MARK}|{space}|\Z)|{_MARK}++(?={_PLAIN})|{solid}++)"
+    return space, rf"(?:{_ASCII_ALPHANUMERIC}++(?={_MARK}|{space}|\Z)|{_MARK}++(?={_ASCII_ALPHANUMERIC})|{solid}++)"
 
 
 # BERT's normaliser removes these control characters, which joins the words on either side.
@@ -67,7 +67,7 @@ _BERT_WORD = re.compile(_space_and_word(r"\x0b\x0c\x1c-\x1f\x85")[1])
 # GPT-2's words begin with the white space before them.
 _SPACE, _WORD = _space_and_word(r"\x1c-\x1f")
 _GPT2_WORD = re.compile(
-    rf" {_PLAIN}++(?={_MARK}|[ \n])"  # the usual case, which is matched fastest
+    rf" {_ASCII_ALPHANUMERIC}++(?={_MARK}|[ \n])"  # the usual case, which is matched fastest
     rf"|{_SPACE}*+{_WORD}"
     rf"|{_SPACE}++\Z"
 )

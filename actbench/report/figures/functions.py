@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Literal
 
 from actbench.activations import get
-from actbench.activations.arguments import with_required_index
-from actbench.activations.describe import Graph, graph_with_derivative
-from actbench.activations.notation import name_and_options, with_plain_name
+from actbench.activations.arguments import with_required_layer_index
+from actbench.activations.describe import SampledFunction, sample_with_derivative
+from actbench.activations.notation import name_and_options, with_registered_name
 from actbench.config.placement import as_label, short_name
 from actbench.report.figures.colours import colours
 from actbench.report.figures.drawing import Line, LinePanel, figure_format, line_figure, save
@@ -17,24 +17,24 @@ from actbench.report.figures.drawing import Line, LinePanel, figure_format, line
 STYLES: tuple[Literal["-", "--", ":"], ...] = ("-", "--", ":")
 
 
-def plot_functions(texts: Sequence[str], path: Path) -> None:
-    """Draws activations and their derivatives on [-4, 4]. `texts` name them as on the command line.
+def plot_functions(specs: Sequence[str], path: Path) -> None:
+    """Draws activations and their derivatives on [-4, 4]. `specs` name them as on the command line.
 
     Raises BadInput for an unknown activation or option, or for an unsupported file suffix.
     """
     figure_format(path)
-    graphs: dict[str, Graph] = {}
+    curves: dict[str, SampledFunction] = {}
     names: dict[str, str] = {}
-    for text in map(with_plain_name, texts):
-        names[text], options = name_and_options(text)
-        graphs[text] = graph_with_derivative(names[text], with_required_index(get(names[text]), options))
-    labels = _labels(graphs)
-    colour_of = colours((labels[text], names[text]) for text in graphs)
+    for spec in map(with_registered_name, specs):
+        names[spec], options = name_and_options(spec)
+        curves[spec] = sample_with_derivative(names[spec], with_required_layer_index(get(names[spec]), options))
+    labels = _labels(curves)
+    colour_of = colours((labels[spec], names[spec]) for spec in curves)
     functions, derivatives = [], []
-    for (text, graph), style in zip(graphs.items(), cycle(STYLES)):
-        label = labels[text]
-        functions.append(Line(label, colour_of[label], graph.x, graph.y, style=style))
-        derivatives.append(Line(label, colour_of[label], graph.x, graph.derivative, style=style))
+    for (spec, curve), style in zip(curves.items(), cycle(STYLES)):
+        label = labels[spec]
+        functions.append(Line(label, colour_of[label], curve.x, curve.y, style=style))
+        derivatives.append(Line(label, colour_of[label], curve.x, curve.derivative, style=style))
     panels = [
         LinePanel("Function", "input x", "f(x)", functions),
         LinePanel("Derivative", "input x", "f′(x)", derivatives),
@@ -42,16 +42,19 @@ def plot_functions(texts: Sequence[str], path: Path) -> None:
     save(line_figure(panels), path)
 
 
-def _labels(graphs: dict[str, Graph]) -> dict[str, str]:
+def _labels(curves: dict[str, SampledFunction]) -> dict[str, str]:
     """Returns the legend's labels. If an output depends on several inputs, the label says how the others are set."""
-    short = {text: short_name(text) if as_label(text) == text else as_label(text) for text in graphs}
+    short = {}
+    for spec in curves:
+        has_options = as_label(spec) != spec  # "raf(init='relu')" has the label "raf (init=relu)"
+        short[spec] = as_label(spec) if has_options else short_name(spec)
     labels = {}
-    for text, graph in graphs.items():
-        is_unique = list(short.values()).count(short[text]) == 1
-        parts = [short[text] if is_unique else text]
-        if graph.gated:
+    for spec, curve in curves.items():
+        is_unique = list(short.values()).count(short[spec]) == 1
+        parts = [short[spec] if is_unique else spec]
+        if curve.gated:
             parts.append("value = 1")
-        if graph.whole_row:
+        if curve.whole_row:
             parts.append("other inputs from N(0, 1)")
-        labels[text] = ", ".join(parts)
+        labels[spec] = ", ".join(parts)
     return labels

@@ -259,12 +259,12 @@ def check_loss_is_not_hidden(module: nn.Module) -> None:
 
 def warn_of_unsafe_arguments(trainer: Trainer, arguments: Mapping[str, Any]) -> None:
     """Warns about saved hyperparameters that would keep a checkpoint from loading with `weights_only=True`."""
-    if names := [name for name, value in arguments.items() if not _is_plain(value)]:
+    if names := [name for name, value in arguments.items() if not _loads_with_weights_only(value)]:
         problem = f"`runs import` will refuse its checkpoints: the hyperparameters {names} are more than plain data"
         warn(trainer, f"{problem} (use save_hyperparameters(ignore={names}))")
 
 
-def _is_plain(value: object) -> bool:
+def _loads_with_weights_only(value: object) -> bool:
     file = io.BytesIO()
     try:
         torch.save(value, file)

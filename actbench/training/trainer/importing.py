@@ -25,7 +25,7 @@ from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
-from actbench.store import Run, RunWriter, identity_hash, lock_run
+from actbench.store import Run, RunWriter, claim, identity_hash
 from actbench.store.archive import Imported
 from actbench.store.atomic import replacing, sha256, write_json, write_text
 from actbench.store.rows import ValidationRow
@@ -107,7 +107,7 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
         summary["validation_accuracy"] = accuracy(model, planned.validation_batches(), nullcontext())
     inputs = activation_inputs(model, planned) if planned else {}
 
-    with lock_run(run.folder) as writer:
+    with claim(run.folder) as writer:
         if not run.is_finished:  # another process may have imported it meanwhile
             _write_metadata(writer, recipe, saved)
             with replacing(run.folder / WEIGHTS) as temporary:

@@ -56,8 +56,9 @@ def _gain(short: Result, long: Result, baseline: str) -> str:
     opening = f"{name}'s loss is {_nats(short.as_written)} nats lower than {baseline}'s {early}"
     if lies_below(long.as_written, short.as_written):
         return f"{opening}, and {gain} lower {late}, so the gain grew. "
-    faded = "The rest of the early gain faded. " if has_faded else ""
-    return f"{opening}, and still {gain} lower {late}. {faded}"
+    if has_faded:
+        return f"{opening}, and {gain} lower {late}, so the gain shrank but did not vanish. "
+    return f"{opening}, and still {gain} lower {late}. "
 
 
 def _without_length(result: Result, baseline: str, commands: Commands) -> str:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pandas as pd
 
-from actbench.activations.arguments import with_required_index
+from actbench.activations.arguments import with_required_layer_index
 from actbench.activations.base import UNSCALED
 from actbench.activations.options import example
 from actbench.activations.registry import get
@@ -247,7 +247,7 @@ def _coefficients_lr(result: Result, spec: ActivationSpec) -> float | None:
     """Returns the learning rate of the activation's coefficients. None if it has none, or if --set configured them."""
     if not result.variant.first.info["model"]["activation_parameters"] or _coefficient_settings(result):
         return None
-    activation = example(spec.name, with_required_index(get(spec.name), spec.options), PROBE_WIDTH)
+    activation = example(spec.name, with_required_layer_index(get(spec.name), spec.options), PROBE_WIDTH)
     return result.recipe.optimizer.lr * activation.lr_multiplier
 
 

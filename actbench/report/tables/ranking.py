@@ -33,7 +33,7 @@ NOTES = (
 )
 
 
-def league_table(comparison_set: ComparisonSet, keys: Sequence[str]) -> Table:
+def ranking_table(comparison_set: ComparisonSet, keys: Sequence[str]) -> Table:
     """Returns a row for each activation of every model with at least MIN_ACTIVATIONS activations.
 
     `keys` are the grid-searched recipe keys, each of which gets a column.
