@@ -47,7 +47,7 @@ PAGES = [
     for pattern in ("*.md", "docs/*.md", "docs/results/*.md", "benchmarks/README.md", "recipes/*/README.md")
     for page in sorted(ROOT.glob(pattern))
 ]
-NEEDS = r"(needs|^\|) (a cluster|a GPU|the hub)"
+NEEDS = r"(needs|^\|) (a cluster|a GPU|the Hugging Face Hub)"
 
 
 def blocks(page, language):
