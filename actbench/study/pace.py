@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from statistics import fmean
 
 from actbench.config import Recipe
+from actbench.training.runtime.footprint import parameters
 
 
 class Pace:
@@ -30,5 +31,9 @@ class Pace:
 
 
 def size_of(recipe: Recipe) -> int:
-    """Returns the number of tokens in a pre-training run. A run without a fixed number of steps counts as one step."""
-    return (recipe.total_steps or 1) * recipe.tokens_per_step
+    """Returns a pre-training run's tokens times its parameters, which is about proportional to its FLOPs.
+
+    A run without a fixed number of steps counts as one step.
+    """
+    tokens = (recipe.total_steps or 1) * recipe.tokens_per_step
+    return tokens * parameters(recipe)

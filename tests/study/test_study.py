@@ -286,6 +286,16 @@ def test_the_time_left_goes_by_the_runs_lengths_and_times_follow_ups_apart(study
 
 
 @pytest.mark.slow
+def test_the_time_left_goes_by_the_models_sizes(study, no_report, tmp_path):
+    """Every run has the same tokens, and the first takes 50 seconds."""
+    path = study({"recipe": "gpt.yaml", "axes": {"name, model.n_layers": [["deep", 8], ["shallow", 1]]}})
+    deep, shallow = sorted((node.parameters for node in planned(path).nodes), reverse=True)
+    assert deep > 2 * shallow
+    endings = times_left(path, tmp_path / "runs", 1, [0, 50, 60])
+    assert endings == [f"about {50 * shallow / deep:.0f} s left", ""]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second"), [("fp32", "bf16"), ("bf16", "fp32")])
 def test_a_study_goes_on_in_the_precision_that_it_began_in(
     study, launcher, no_report, monkeypatch, tmp_path, first, second
