@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Literal
 if TYPE_CHECKING:  # this imports scipy, which commands that only list runs do not need
     from actbench.analysis.estimates import Interval
 
-# These are the values in JSON and CSV. `in_words` gives the wording that is shown to people.
+# These are the values in JSON and CSV. People are shown the terms in WORDS: "level" means equivalent, and both
+# "not shown" and "not supported" mean inconclusive.
 Withheld = Literal["too few seeds", "runs failed", "no verdict", "not tested"]
 Verdict = Literal["better", "worse", "lower", "higher", "level", "not shown"] | Withheld
 ClaimVerdict = Literal["refuted", "not supported", "cannot be judged", "supported"]  # the worst first
@@ -16,7 +17,7 @@ Direction = Literal["lower", "higher"]
 
 ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5%: 2 / 2**6 = 0.031
 MARGIN = 0.005  # nats, or 0.5% in perplexity: about the smallest gain that persists in published long runs
-LIMIT = "An early gain may fade: only a comparison of two training lengths shows whether it persists."
+EARLY_GAIN_CAVEAT = "An early gain may fade: only a comparison of two training lengths shows whether it persists."
 SIGNIFICANT: tuple[Verdict, ...] = ("better", "worse", "lower", "higher")
 WORDS = {"level": "equivalent", "not shown": "inconclusive", "not supported": "inconclusive"}
 
@@ -25,8 +26,8 @@ WORDS = {"level": "equivalent", "not shown": "inconclusive", "not supported": "i
 class Policy:
     """The criteria for a verdict. Without a `margin`, no difference is judged equivalent.
 
-    `better` is None for a metric that has no better direction. With `allows_unpaired`, variants that share too few
-    seeds are compared by Welch's test.
+    `better` is None for a metric that has no better direction. With `allows_unpaired`, activations that share too
+    few seeds are compared by Welch's test.
     """
 
     margin: float | None = MARGIN

@@ -38,7 +38,11 @@ app = typer.Typer(no_args_is_help=True, help="Inspect trained models.")
 
 SequencesOption = Annotated[
     int | None,
-    typer.Option(min=1, help="Number of sequences, spread over the corpus. Default: 256; for hf:MODEL, 8,192 tokens."),
+    typer.Option(
+        min=1,
+        help="Number of sequences, spread over the corpus. "
+        "Default: 256, or for hf:MODEL as many as fit in 8,192 tokens.",
+    ),
 ]
 
 
@@ -60,9 +64,9 @@ class AnalysisOptions:
 def rank(options: AnalysisOptions) -> None:
     """Measure the rank of the feed-forward weight matrices in each layer.
 
-    Reports the effective rank, the share of singular values above 1% of the largest, and the stable rank. For runs
-    trained with logging.ranks, a second figure, FILE-training, shows the ranks over training. With --table, so does a
-    second table.
+    Reports three measures: effective rank, stable rank, and the share of singular values above 1% of the largest. For
+    runs trained with logging.ranks, it also plots the ranks over training, in a file whose name ends in -training.
+    --table then writes a second table with that suffix.
 
     Example: actbench analyze rank bert-nano-local-gelu-s0 bert-nano-local-raf-s0 -o rank.svg
     """
@@ -74,7 +78,7 @@ def rank(options: AnalysisOptions) -> None:
 def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
     """Plot the cosine similarity of hidden states between layers, as a heat map.
 
-    A second figure, FILE-adjacent, shows the similarity of each layer to the next.
+    A second figure, with the suffix -adjacent, shows the similarity of each layer to the next.
 
     Example: actbench analyze similarity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o similarity.svg
     """
@@ -86,8 +90,9 @@ def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences:
 def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
     """Measure active neurons, max activation, dead neurons and gradient norms in each layer.
 
-    The figure FILE-units shows active neurons and max activation. FILE-histograms shows the inputs and outputs of each
-    activation. To analyse a published model, give hf:MODEL and --corpus.
+    It writes two more figures. With -o activity.svg, activity-units.svg shows active neurons and max activation, and
+    activity-histograms.svg shows the inputs and outputs of each activation.
+    To analyse a published model, give hf:MODEL and --corpus.
 
     Example: actbench analyze activity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o activity.svg
     """
@@ -135,7 +140,7 @@ def approximation(
     """Fit smooth functions with small networks, and estimate how each activation's error scales with network size.
 
     Networks have one hidden layer and equal parameter counts across activations. Fits are stored and reused.
-    --table FILE writes the slopes, and FILE-errors gets the errors at each size.
+    --table fits.csv writes the slopes to fits.csv, and the errors at each size to fits-errors.csv.
 
     Example: actbench analyze approximation --targets square --activations relu,poly_relu --sizes 16,32,64 --seeds 0-4
     """
@@ -170,13 +175,13 @@ def approximation(
 def _analyze(
     analysis: Analysis, options: AnalysisOptions, corpus: list[str] | None = None, sequences: int | None = None
 ) -> None:
-    """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
+    """Analyses the runs, draws the figures, and prints the tables."""
     if analysis != "rank":
         check_corpus_is_given(options.run, corpus)
     models = _models(options)
-    parents = list(models.values())
+    analysed = list(models.values())
     if analysis != "rank" and not corpus:
-        _check_one_corpus(parents)
+        _check_one_corpus(analysed)
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.inspection.measurements import BATCH_TOKENS, SEQUENCES, plan_analysis
@@ -187,7 +192,7 @@ def _analyze(
     output = options.output or Path(f"{analysis}.svg")
     figure_format(output)
     # Maxima and the share of dead neurons depend on the number of tokens, so all models use one sequence length.
-    length = min(parent.recipe.batch.length for parent in parents)
+    length = min(run.recipe.batch.length for run in analysed)
     if sequences is None and any(reference.startswith(PUBLISHED) for reference in options.run):
         sequences = max(1, BATCH_TOKENS // length)
 
@@ -195,21 +200,21 @@ def _analyze(
         plans = [plan_analysis(run, kind, corpus, options.runs, sequences or SEQUENCES, length) for run in runs]
         return inspection.variants_by_model_name(evaluate(plans), {run.id: name for name, run in models.items()})
 
-    variants = measured(analysis, parents)
+    variants = measured(analysis, analysed)
     figures = _draw(analysis, variants, output)
     tables = [inspection.analysis_table(variants, by_layer=True)]
     write_table(tables[0], options.table)
     more = {"results": _findings(variants)}
     if analysis == "rank":
-        more["training"] = history = inspection.rank_history(parents)
+        more["training"] = history = inspection.rank_history(analysed)
         if history:
             figures.append(beside(output, "training"))
-            inspection.plot_rank_history(history, parents, figures[-1])
+            inspection.plot_rank_history(history, analysed, figures[-1])
             write_table(inspection.rank_history_table(history), options.table and beside(options.table, "training"))
     if analysis == "activity":
-        for run in filter(has_untrained_head, parents):
+        for run in filter(has_untrained_head, analysed):
             log.info(f"{run.id} has no masked-LM head, so nothing that needs its loss is measured")
-        units = measured("units", [run for run in parents if not has_untrained_head(run)])
+        units = measured("units", [run for run in analysed if not has_untrained_head(run)])
         more["units"] = _findings(units)
         if units:
             figures += _draw("units", units, beside(output, "units"))
@@ -228,7 +233,7 @@ def _models(options: AnalysisOptions) -> dict[str, Run]:
     for reference in published:
         (run,) = runs_or_imports([reference], options.runs, check_pretrained)
         if any(run.id == other.id for other in models.values()):
-            log.info(f"{reference} is the same model as another of those given, and shares its rows")
+            log.info(f"{reference} is the same model as another argument, so it is listed only once")
         else:
             models[reference] = run
     return models

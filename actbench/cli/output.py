@@ -54,7 +54,7 @@ def print_json(data: Any) -> None:
 
 
 def beside(path: Path, name: str) -> Path:
-    """Returns the path FILE-name next to FILE, for an additional figure or table."""
+    """Returns the path of an additional figure or table: rank-training.svg for rank.svg and "training"."""
     return path.with_name(f"{path.stem}-{name}{path.suffix}")
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from actbench.config.corpus import HubCorpus
 from actbench.data import cache
-from actbench.data.corpus.end_marks import split_blocks, split_text
+from actbench.data.corpus.eos import split_blocks, split_text
 from actbench.data.corpus.line_rows import as_lines, blank_line
 from actbench.data.corpus.source import Document, Source, row_text
 from actbench.data.tokens.special_tokens import NAMED_IN, NUMBERED_IN
@@ -72,7 +72,7 @@ def tokenizer_path(file: str) -> Path:
         raise unusable(error, file, revision, "tokenizer.file", "name a tokenizer's file or folder") from error
 
 
-def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
+def hub_source(corpus: HubCorpus, eos_strings: Sequence[str] = ()) -> Source:
     """Opens a data set at its revision's commit or, when offline, at the commit that an earlier run resolved.
 
     Raises BadInput when the data set cannot be found or reached.
@@ -92,7 +92,7 @@ def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
     how_it_is_used = {"streaming", "max_tokens", "weight", "literal_end_of_text"}
     key = corpus.model_dump(mode="json", exclude=how_it_is_used) | {"revision": commit}
     facts = key | {"revision_asked": corpus.revision}
-    return Source(corpus.dataset, key, facts, partial(_documents, corpus, commit, marks), marks=marks)
+    return Source(corpus.dataset, key, facts, partial(_documents, corpus, commit, eos_strings), eos_strings=eos_strings)
 
 
 def was_opened(corpus: HubCorpus) -> bool:
@@ -116,7 +116,7 @@ def _commit(dataset: str, revision: str | None) -> str:
     return str(HfApi().dataset_info(dataset, revision=revision, timeout=TIMEOUT_S).sha)
 
 
-def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: Any) -> Iterator[Document]:
+def _documents(corpus: HubCorpus, commit: str, eos_strings: Sequence[str], position: Any) -> Iterator[Document]:
     """Yields the dataset's documents, starting after `position`.
 
     A position holds the number of rows read, the stream's state, and whether the rows were streamed. Raises BadInput if
@@ -126,7 +126,7 @@ def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: A
     try:
         rows, is_streamed = _rows(corpus, commit)
         if position is None and (blank := blank_line(_texts(corpus, rows))):
-            for blocks in split_blocks(as_lines(_texts(corpus, rows), blank), marks):
+            for blocks in split_blocks(as_lines(_texts(corpus, rows), blank), eos_strings):
                 yield Document(_reporting_errors(corpus, blocks), None)  # reading cannot resume inside joined lines
             return
         # A streamed dataset and a local copy have incompatible state dicts. After a switch from one to the other,
@@ -141,7 +141,7 @@ def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: A
             n_read += 1
             text = row_text(row, corpus.text_field, f"{corpus.dataset}: row {n_read}")
             if text is not None:
-                *earlier, last = split_text(text, marks)
+                *earlier, last = split_text(text, eos_strings)
                 for document in earlier:
                     yield Document([document], None)  # reading cannot resume inside a row
                 yield Document([last], partial(_position, n_read, rows, is_streamed))

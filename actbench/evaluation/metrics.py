@@ -19,7 +19,7 @@ NO_PUNCTUATION = str.maketrans("", "", string.punctuation)
 
 
 def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
-    """Returns all of the task's metrics by name, including its headline metric.
+    """Returns all of the task's metrics by name, including its main metric.
 
     `predictions` and `labels` are (N,): class indices, or scores for a regression task. Matthews, Pearson and Spearman
     correlation are in [-1, 1]. They are 0 if the predictions or the labels are constant up to rounding, which GLUE

@@ -18,7 +18,7 @@ from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, may_lose_te
 from actbench.data.tokens.packing import TokenData
 from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
-from actbench.data.tokens.tokenizer import end_marks, load
+from actbench.data.tokens.tokenizer import eos_strings, load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
 from actbench.evaluation.training_data import share_in_files, tokens_of, trained_share, trainings
@@ -154,16 +154,16 @@ class Text:
             identity["blank_documents"] = "skipped"
         if any(has_line_rows(path, self._field) for path in source.paths):
             identity["rows"] = "lines of one text"
-        if self._marks and source.has_marks(self._marks):
-            identity["documents_end_at"] = self._marks
+        if self._eos_strings and source.contains_eos(self._eos_strings):
+            identity["documents_end_at"] = self._eos_strings
         return identity_hash(identity)
 
-    def _source(self, marks: Sequence[str] = ()) -> Source:
-        return files_source(list(self.files), self._field, marks)
+    def _source(self, eos_strings: Sequence[str] = ()) -> Source:
+        return files_source(list(self.files), self._field, eos_strings)
 
     @cached_property
-    def _marks(self) -> tuple[str, ...]:
-        return end_marks_of(self.parent, self.literal_end)
+    def _eos_strings(self) -> tuple[str, ...]:
+        return eos_strings_of(self.parent, self.literal_end)
 
     @cached_property
     def _field(self) -> str:
@@ -179,7 +179,7 @@ class Text:
     def _tokens(self) -> Tokens:
         if not self.files:
             return self._held_out()
-        source = self._source(self._marks)
+        source = self._source(self._eos_strings)
         if not source.token_files:
             return self._from_texts(source)
         tokenizer = load_tokenizer_once(self.parent.file(TOKENIZER))
@@ -225,11 +225,11 @@ class Text:
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
 
 
-def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
+def eos_strings_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
     """Returns the strings that stand for the run's end-of-text token in a text; for `literal_end` see Text."""
     if literal_end is None:
         literal_end = has_literal_end_of_text(run.recipe.corpus)
-    return () if literal_end else end_marks(load_tokenizer_once(run.file(TOKENIZER)))
+    return () if literal_end else eos_strings(load_tokenizer_once(run.file(TOKENIZER)))
 
 
 def lossy_identity(run: Run) -> dict[str, str]:

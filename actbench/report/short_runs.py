@@ -10,7 +10,7 @@ from typing import NamedTuple
 from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Comparison
 from actbench.analysis.statistics import Difference
-from actbench.analysis.verdicts import LIMIT
+from actbench.analysis.verdicts import EARLY_GAIN_CAVEAT
 from actbench.report.numbers import (
     LOSS,
     digits_for,
@@ -72,8 +72,8 @@ def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) 
     """Returns a note that says after how many training steps the differences were measured.
 
     A `retention_note` follows for each comparison that was made at two training lengths. With `with_limit`, the first
-    note ends with the warning LIMIT, unless every comparison was made at two lengths. The list is empty if no model was
-    pre-trained here.
+    note ends with EARLY_GAIN_CAVEAT, unless every comparison was made at two lengths. The list is empty if no model
+    was pre-trained here.
     """
     steps: dict[str, list[int]] = {}  # by model
     retention_notes = []
@@ -89,7 +89,7 @@ def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) 
     if not steps:
         return []
     models = [f"{value_range(of_model)} steps of {model}" for model, of_model in steps.items()]
-    limit = f" {LIMIT}" if with_limit and (has_one_length or not retention_notes) else ""
+    limit = f" {EARLY_GAIN_CAVEAT}" if with_limit and (has_one_length or not retention_notes) else ""
     return [f"Measured after {join(models)}.{limit}", *retention_notes]
 
 

@@ -47,14 +47,14 @@ class Exported(TypedDict):
     files: int
     bytes: int
     left_out: list[str]  # files
-    orphans: list[str]  # runs whose parent is not included
+    orphans: list[str]  # fine-tuning runs and evaluations whose model's run is not included
 
 
 class Imported(TypedDict):
     """What an import did."""
 
     imported: list[str]  # the new runs
-    already_here: dict[str, list[str]]  # for each run that already existed, the archive's files that it lacks
+    already_here: dict[str, list[str]]  # for each run that already existed, the files that only the archive has
     left_out: dict[str, list[str]]  # for each new run, the files in its manifest that the archive omits
     with_code: list[str]  # new runs with Python code, which is not executed until the user allows it
     studies: dict[str, bool]  # whether each study was imported; a different study of the same name is not replaced
@@ -78,8 +78,8 @@ def export(
     Unless `keep_paths` is set, predicted answers are omitted and the user's folders are removed from all paths. Paths
     then become relative to `here`, which defaults to the working directory.
 
-    `studies` maps names in the archive to the files of studies. If it is not empty, failed runs are exported too,
-    because a failed run can rule out a verdict.
+    `studies` maps paths in the archive to a study's files, each given as a path or as bytes. If it is not empty, failed
+    runs are exported too, because a comparison with a failed run may get no verdict.
 
     Raises BadInput for an unfinished run, and RunFailed for a run whose files do not match its manifest.
     """
@@ -105,7 +105,7 @@ def export(
     files |= {f"{name.partition('/')[0]}/{UNTRUSTED_MARKER}": b"" for name in studies or () if name.endswith(".py")}
     for name, content in files.items():
         if not keep_paths and names_home(content):
-            hint = "--keep-paths exports it, and the paths in the run's record too"
+            hint = "pass --keep-paths to export it anyway; that also keeps the paths in the run's metadata"
             raise BadInput(Problem("has a path into your home folder, which cannot be removed", name, hint=hint))
     sums = "".join(f"{_sha256(content)}  {name}\n" for name, content in files.items())
     with replacing(output) as temporary, tarfile.open(temporary, "w", format=tarfile.PAX_FORMAT) as archive:
@@ -118,7 +118,7 @@ def export(
 
 
 def _has_learned_users_words(run: Run) -> bool:
-    """Whether the run's tokenizer may have been trained on the user's data, whose words its vocabulary then has."""
+    """Whether the run's tokenizer may have been trained on the user's data, so that it may reveal words from it."""
     recipe = run.recipe
     is_inherited = recipe.start is not None  # the parent may have trained it on another corpus
     return is_inherited or (recipe.tokenizer.file is None and recipe.corpus.source in ("files", "hub", "mixture"))
@@ -148,10 +148,10 @@ def _add(archive: tarfile.TarFile, name: str, content: Path | bytes) -> None:
 
 
 def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | bytes]:
-    """A run's files by their name in the archive: recorded files, the manifest, and figures added later."""
+    """A run's files by their path in the archive: the manifest, the files that it lists, and figures added later."""
     names = {*run.file_hashes, "manifest.json" if run.is_finished else "failure.json"}
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
-    # Symlinks are skipped only here. A file in the manifest may be a link to another disk, and is still exported.
+    # A symlink is exported only if the manifest lists it, as when a run's weights were moved to another disk.
     names |= {name for name in files_in(run.folder, excluded) if not (run.folder / name).is_symlink()}
     if not run.is_finished and (run.folder / "metrics.jsonl").is_file():
         names.add("metrics.jsonl")
@@ -286,7 +286,7 @@ def _read_sums(tar: tarfile.TarFile, member: tarfile.TarInfo, archive: Path) -> 
     for number, line in enumerate(content.read().decode(errors="replace").split("\n")[:-1], start=1):
         digest, _, name = line.partition("  ")
         if not re.fullmatch(r"[0-9a-f]{64}", digest) or name in sums or not _is_safe_name(name):
-            raise _bad(archive, f"line {number} of {SUMS} does not give a run's file its hash: {line[:120]!r}")
+            raise _bad(archive, f"line {number} of {SUMS} is not a valid 'HASH  RUN/FILE' entry: {line[:120]!r}")
         sums[name] = digest
     return sums
 

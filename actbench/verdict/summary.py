@@ -12,7 +12,7 @@ from typing import Any
 from actbench.activations.spelling import canonical_name
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.observations import Metric
-from actbench.analysis.verdicts import ENOUGH_PAIRS, LIMIT, MARGIN, SIGNIFICANT, Direction
+from actbench.analysis.verdicts import EARLY_GAIN_CAVEAT, ENOUGH_PAIRS, MARGIN, SIGNIFICANT, Direction
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, unknown_name_hint
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
 from actbench.report.sentences import VERDICT, sentence, verdict_facts
@@ -113,7 +113,7 @@ class Summary:
             yield f"Note that {_sources(runs)} {caution}."
         tested = [each.finding for each in self.comparisons if each.finding.has_verdict]
         if any(finding.verdict in SIGNIFICANT for finding in tested):
-            yield LIMIT
+            yield EARLY_GAIN_CAVEAT
         if any(finding.difference.tests > 1 for finding in tested):
             yield "The p-values and confidence intervals of a model's comparisons are corrected by Holm's method."
         if any(min(finding.n_seeds) < ENOUGH_PAIRS for finding in tested):

@@ -29,8 +29,8 @@ from actbench.data.tokens import packing
 from actbench.errors import ActbenchError
 shards.SHARD_BYTES = 1 << 14
 
-def read(marks=(), **options):
-    source = documents.open_source(HubCorpus(source="hub", **{"dataset": "org/name", **options}), marks)
+def read(eos_strings=(), **options):
+    source = documents.open_source(HubCorpus(source="hub", **{"dataset": "org/name", **options}), eos_strings)
     return [source.key["revision"], *("".join(document.blocks) for document in source.documents(None))]
 
 def one_by_one(switches):
@@ -153,8 +153,8 @@ def test_packing_resumes_after_a_lost_connection(online, tmp_path):
 
 def test_a_row_is_split_at_a_written_out_end_of_text_token(online):
     _, ask, _ = online
-    assert ask("read", marks=["ment"], max_documents=2) == [COMMIT, "docu", " 0", "docu", " 1"]
-    assert ask("read", marks=["ment"], literal_end_of_text=True) == [COMMIT, *ROWS]
+    assert ask("read", eos_strings=["ment"], max_documents=2) == [COMMIT, "docu", " 0", "docu", " 1"]
+    assert ask("read", eos_strings=["ment"], literal_end_of_text=True) == [COMMIT, *ROWS]
 
 
 def test_rows_that_are_lines_are_one_document(online):

@@ -49,7 +49,7 @@ def test_joined_stories_give_the_split_tokenizer_and_tokens_of_separate_ones(wri
 
 def test_reading_resumes_after_any_story(write):
     files = [write(JOINED, "a.txt"), write(rows([JOINED]), "b.jsonl")]
-    source = documents.files_source([*map(str, files)], marks=[END_OF_TEXT])
+    source = documents.files_source([*map(str, files)], eos_strings=[END_OF_TEXT])
     read = [("".join(document.blocks), document.position) for document in source.documents(None)]
     assert [text for text, _ in read] == [*STORIES, ""] * 2
     for number in (0, 199, 200, 250):

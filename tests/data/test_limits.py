@@ -21,13 +21,13 @@ from support.faults import refusal
 pytestmark = pytest.mark.usefixtures("write")
 
 
-def blocks_of(name, marks=()):
-    return [list(blocks) for blocks in documents.read_file(Path(name), "text", marks=marks)]
+def blocks_of(name, eos_strings=()):
+    return [list(blocks) for blocks in documents.read_file(Path(name), "text", eos_strings=eos_strings)]
 
 
 @settings(derandomize=True, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(st.sampled_from(["word", "é", " ", "\n", "\r\n", "<end>", "。"]), max_size=60))
-def test_blocks_make_up_the_text_and_split_no_mark(monkeypatch, parts):
+def test_blocks_make_up_the_text_and_split_no_eos_string(monkeypatch, parts):
     monkeypatch.setattr(documents, "BLOCK", 4)
     monkeypatch.setattr(documents, "LONG_LINE", 4)
     text = "".join(parts)

@@ -179,7 +179,7 @@ def test_windows_score_every_token_once_with_all_the_context_that_fits(context, 
     request = Request(list(range(context)), list(range(100, 100 + continuation)))
     windows, text = list(windows_of(request, length)), [*request.context, *request.continuation]
     assert [token for _, targets in windows for token in targets] == request.continuation
-    assert request.is_cut(length) == (list(windows[-1][0]) != text[:-1])
+    assert request.is_truncated(length) == (list(windows[-1][0]) != text[:-1])
     for inputs, targets in windows:
         end = text.index(targets[-1])
         assert list(inputs) == text[max(0, end - length) : end] and len(targets) <= len(inputs)

@@ -208,7 +208,7 @@ def without(name):
 
 
 OTHER_WEIGHTS = replace(".safetensors", b"\x00", b"\x01")
-NO_HASH = "does not give a run's file its hash"
+NO_HASH = "is not a valid 'HASH  RUN/FILE' entry"
 BAD_WITH_ITS_SUMS = [
     (add("{run}/../../out"), NO_HASH),
     (add("/{run}/out"), NO_HASH),

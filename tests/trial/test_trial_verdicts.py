@@ -12,7 +12,7 @@ from actbench.activations.scale import LARGE_INPUTS, NO_INPUT_SCALE
 from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.statistics import corrected, paired_difference
 from actbench.analysis.trials import Failures
-from actbench.analysis.verdicts import LIMIT
+from actbench.analysis.verdicts import EARLY_GAIN_CAVEAT
 from actbench.trial.request import Trial
 from actbench.trial.results import figure
 from actbench.trial.results.advice import Commands, conclusion, ladder_conclusion, next_step
@@ -367,7 +367,9 @@ def test_advice_names_its_steps_and_their_limit(result, thorough):
     )
     text = summary.to_text()
     assert "Measured after 200 steps." in text
-    assert ("Longer training may" if thorough else f"{LIMIT} For long runs, use --recipe femto/gpt-lasting") in text
+    assert (
+        "Longer training may" if thorough else f"{EARLY_GAIN_CAVEAT} For long runs, use --recipe femto/gpt-lasting"
+    ) in text
 
 
 def test_a_gain_lasts_only_if_it_was_there_at_two_lengths(result, tmp_path):

@@ -1,7 +1,7 @@
-"""Lets FSDP2 shard an activation's fp32 coordinates (see coordinates.py) together with 16-bit weights.
+"""Lets FSDP2 shard an activation's fp32 parameters together with 16-bit weights.
 
-All trainable parameters in an FSDP group must have the same dtype. The coordinates train better in fp32, so they are
-cast down only when `fully_shard` puts them into a group with 16-bit weights.
+All trainable parameters in an FSDP group must have the same dtype. An activation trains better in fp32, so it is
+cast down only when `fully_shard` puts it into a group with 16-bit weights.
 """
 
 import warnings
@@ -14,7 +14,7 @@ from actbench.activations.base import LOW_PRECISION
 
 SHARDED_IN_16_BITS = (
     "fully_shard needs one dtype, so the swapped activations are trained in 16 bits, which loses small updates: "
-    "to keep fp32, call fully_shard on each of them first"
+    "to keep fp32, call fully_shard on each activation before you shard the block that contains it"
 )
 
 

@@ -1,7 +1,7 @@
 """Opens a recipe's corpus as a `Source`, and reads the documents of text files.
 
-A document is read as a sequence of strings ("blocks"), so that it need not fit in memory. `marks` are strings that end
-a document, such as <|endoftext|>.
+A document is read as a sequence of strings ("blocks"), so that it need not fit in memory. Each of `eos_strings`,
+such as <|endoftext|>, ends a document.
 """
 
 import io
@@ -16,7 +16,7 @@ from typing import Any
 
 from actbench.config.corpus import FilesCorpus, HubCorpus, SingleSourceCorpus, has_literal_end_of_text
 from actbench.data.corpus import builtin
-from actbench.data.corpus.end_marks import split_blocks, split_text
+from actbench.data.corpus.eos import split_blocks, split_text
 from actbench.data.corpus.line_rows import as_lines, blank_line
 from actbench.data.corpus.listing import TOKEN_IDS, expand, file_kind, file_sha256, without_copies
 from actbench.data.corpus.source import Document, Source, numbered, row_text
@@ -43,20 +43,20 @@ def unix_lines(blocks: Iterable[str]) -> Iterator[str]:
     yield lines.decode("", final=True)
 
 
-def open_source(corpus: SingleSourceCorpus, marks: Sequence[str] = ()) -> Source:
-    """Opens a corpus that is not a mixture. Its documents are split at `marks`. Raises BadInput if it is not found."""
+def open_source(corpus: SingleSourceCorpus, eos_strings: Sequence[str] = ()) -> Source:
+    """Opens a corpus that is not a mixture, split at `eos_strings`. Raises BadInput if it is not found."""
     if has_literal_end_of_text(corpus):
-        marks = ()
+        eos_strings = ()
     if isinstance(corpus, FilesCorpus):
         return files_source(
             corpus.files,
             corpus.text_field,
-            marks,
+            eos_strings,
             validation_first=bool(corpus.max_tokens),
             skip_test=not corpus.validate_on_test,
         )
     if isinstance(corpus, HubCorpus):
-        return hub_source(corpus, marks)
+        return hub_source(corpus, eos_strings)
     facts = {"source": "builtin", "versions": builtin.frozen_text().facts["versions"]}
     return Source("the builtin corpus", facts, facts, numbered(lambda: builtin.cached_documents()))
 
@@ -69,7 +69,7 @@ def under_key(key: str) -> AbstractContextManager[None]:
 def files_source(
     patterns: list[str],
     text_field: str = "text",
-    marks: Sequence[str] = (),
+    eos_strings: Sequence[str] = (),
     *,
     validation_first: bool = False,
     skip_test: bool = False,
@@ -100,7 +100,7 @@ def files_source(
         first, n_read = position or (0, 0)  # a file's number, and how many of its documents have been read
         for number, path in enumerate(paths[first:], start=first):
             is_held_out = (number in held_out) if held_out else None
-            for blocks in read_file(path, text_field, n_read, marks):
+            for blocks in read_file(path, text_field, n_read, eos_strings):
                 n_read += 1
                 yield Document(blocks, (number, n_read), is_held_out)
             n_read = 0
@@ -110,7 +110,7 @@ def files_source(
     key = {"source": "files", "files": contents, "field": text_field}
     listed = [{"path": str(path), "sha256": hashes[path]} for path in paths]
     facts = {"source": "files", "files": listed, "text_field": text_field}
-    return Source(name, key, facts, documents, held_out, marks, token_files=paths if hold_ids else ())
+    return Source(name, key, facts, documents, held_out, eos_strings, token_files=paths if hold_ids else ())
 
 
 def _reject_ambiguous_lists(kinds: dict[Path, str], patterns: list[str]) -> None:
@@ -125,22 +125,24 @@ def _reject_ambiguous_lists(kinds: dict[Path, str], patterns: list[str]) -> None
             raise BadInput(Problem(message, str(path), "corpus.files", hint))
 
 
-def read_file(path: Path, text_field: str, skipped: int = 0, marks: Sequence[str] = ()) -> Iterator[Iterable[str]]:
+def read_file(
+    path: Path, text_field: str, skipped: int = 0, eos_strings: Sequence[str] = ()
+) -> Iterator[Iterable[str]]:
     """Yields a file's documents, except the first `skipped`.
 
     A plain text file is one document. In other formats, each row that has text is a document, but rows that are
-    consecutive lines of one text are joined into one. Each of `marks` also ends a document.
+    consecutive lines of one text are joined into one. Each of `eos_strings` also ends a document.
     Raises BadInput with the file name and, if the format has lines, the line number.
     """
     kind = file_kind(path)
     if kind == TOKEN_IDS:
         raise BadInput(Problem("holds token ids, not text", str(path), hint="token files cannot be part of a mixture"))
     if kind.startswith(TEXT):
-        return islice(split_blocks(_blocks(path), marks), skipped, None)
+        return islice(split_blocks(_blocks(path), eos_strings), skipped, None)
     texts = _row_texts(path, text_field)
     if blank := blank_line(_row_texts(path, text_field)):
-        return islice(split_blocks(as_lines(texts, blank), marks), skipped, None)
-    return islice(_documents_of_rows(texts, marks), skipped, None)
+        return islice(split_blocks(as_lines(texts, blank), eos_strings), skipped, None)
+    return islice(_documents_of_rows(texts, eos_strings), skipped, None)
 
 
 def has_line_rows(path: Path, text_field: str) -> bool:
@@ -160,10 +162,10 @@ def _row_texts(path: Path, text_field: str) -> Iterator[str]:
             yield text
 
 
-def _documents_of_rows(texts: Iterable[str], marks: Sequence[str]) -> Iterator[list[str]]:
+def _documents_of_rows(texts: Iterable[str], eos_strings: Sequence[str]) -> Iterator[list[str]]:
     """Yields each document as a single block."""
     for text in texts:
-        for document in split_text(text, marks):
+        for document in split_text(text, eos_strings):
             yield [document]
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from actbench.data import cache
-from actbench.data.corpus.end_marks import has_mark
+from actbench.data.corpus.eos import contains_eos
 from actbench.data.file_formats import Row
 from actbench.errors import BadInput, Problem, unknown_name_hint
 
@@ -40,7 +40,7 @@ class Source:
     facts: JSON metadata for the manifest.
     documents: yields the documents after the given position, or all of them for None. May raise BadInput.
     held_out: for text files, the indices of the validation files.
-    marks: the strings at which the texts are split into documents.
+    eos_strings: the strings at which the texts are split into documents.
     token_files: the files, if they hold token ids. Such a source has no documents.
     """
 
@@ -49,7 +49,7 @@ class Source:
     facts: dict[str, Any]
     documents: Documents
     held_out: tuple[int, ...] = ()
-    marks: Sequence[str] = ()
+    eos_strings: Sequence[str] = ()
     token_files: Sequence[Path] = ()
 
     def has_carriage_returns(self) -> bool:
@@ -57,10 +57,10 @@ class Source:
         answers = ("\r" in block for block in self._blocks())
         return _cached_any([self.key, "returns"], answers)
 
-    def has_marks(self, marks: Sequence[str]) -> bool:
-        """Returns whether any document contains one of the strings `marks`. Cached, because it reads the corpus."""
-        answers = (has_mark(block, marks) for block in self._blocks())
-        return _cached_any([self.key, "marks", marks], answers)
+    def contains_eos(self, eos_strings: Sequence[str]) -> bool:
+        """Returns whether any document contains one of `eos_strings`. Cached, because it reads the corpus."""
+        answers = (contains_eos(block, eos_strings) for block in self._blocks())
+        return _cached_any([self.key, "marks", eos_strings], answers)
 
     def has_blank_documents(self) -> bool:
         """Returns whether any document is empty or all white space. Cached, because it reads the corpus."""

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import numpy as np
 from tokenizers import Tokenizer, models
 
-from actbench.data.corpus.end_marks import split_blocks
+from actbench.data.corpus.eos import split_blocks
 from actbench.data.held_out import Documents, HeldOutText
 from actbench.data.tokens import token_files
 from actbench.data.tokens.token_files import Packed

@@ -165,7 +165,7 @@ def prepare(
     if isinstance(corpus, FilesCorpus) and token_corpus.has_token_files(corpus):
         return _open_token_files(corpus, settings, validation_fraction)
     loaded = _given_tokenizer(settings)
-    parts = _open(corpus, tokenizing.end_marks(loaded), validation_fraction, jobs)
+    parts = _open(corpus, tokenizing.eos_strings(loaded), validation_fraction, jobs)
     for part in parts:
         with under_key(part.key):
             check_none_is_missed(part.source.paths)
@@ -215,7 +215,7 @@ def needs_download(recipe: Recipe) -> bool:
     if not was_opened(recipe.corpus):
         return True
     loaded, fraction = _given_tokenizer(recipe.tokenizer), recipe.validation.fraction
-    parts = _open(recipe.corpus, tokenizing.end_marks(loaded), fraction)
+    parts = _open(recipe.corpus, tokenizing.eos_strings(loaded), fraction)
     return cache.open_entry(_folder("tokens", parts, _key_of_tokens(loaded, recipe.tokenizer, fraction))) is None
 
 
@@ -291,7 +291,7 @@ def cached_tokenizer(tokenizer: Tokenizer, owner: str) -> Path:
 
 def _prepare_set(corpus: Corpus, tokenizer: Tokenizer) -> ValidationSet:
     """Packs all documents of a validation set into one file, text.bin. Token files are used in place."""
-    parts = _open(corpus, tokenizing.end_marks(tokenizer))
+    parts = _open(corpus, tokenizing.eos_strings(tokenizer))
     key = {"tokenizer_sha256": _sha256(tokenizing.identity(tokenizer))}
     source = parts[0].source
     if source.token_files:
@@ -325,12 +325,14 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
     return np.frombuffer(b"".join(blocks), encoder.dtype)
 
 
-def _open(corpus: Corpus, marks: Sequence[str], fraction: float = -math.inf, jobs: int = 1) -> list[ShardedCorpus]:
+def _open(
+    corpus: Corpus, eos_strings: Sequence[str], fraction: float = -math.inf, jobs: int = 1
+) -> list[ShardedCorpus]:
     """Opens a corpus, or each part of a mixture. Raises BadInput when it cannot be found."""
 
     def open_part(section: SingleSourceCorpus, key: str, weight: float) -> ShardedCorpus:
         with under_key(key):
-            source = open_source(section, marks)
+            source = open_source(section, eos_strings)
         return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs)
 
     if isinstance(corpus, CheckpointCorpus):
@@ -349,7 +351,7 @@ def _folder(kind: str, parts: list[ShardedCorpus], key: dict[str, Any], *, weigh
     listed = []
     for part in parts:
         weight = part.weight if weighted else None
-        listed.append([part.source.key, part.source.marks, part.source.held_out, part.max_tokens, weight])
+        listed.append([part.source.key, part.source.eos_strings, part.source.held_out, part.max_tokens, weight])
     key = {"format": CACHE_FORMAT, "parts": listed, "library": tokenizers.__version__, **key}
     return cache.root() / kind / _sha256(key)[:32]
 

@@ -61,7 +61,7 @@ def end_of_text_id(tokenizer: Tokenizer) -> int | None:
     return None if token is None else tokenizer.token_to_id(token)
 
 
-def end_marks(tokenizer: Tokenizer | None) -> tuple[str, ...]:
+def eos_strings(tokenizer: Tokenizer | None) -> tuple[str, ...]:
     """Returns the literal strings that end a document: the tokenizer's end-of-text token, and GPT-2's.
 
     Published corpora use GPT-2's token regardless of the model. Pass None for a tokenizer that is yet to be trained.

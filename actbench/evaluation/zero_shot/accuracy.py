@@ -13,7 +13,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, cast
 
-from actbench.data.corpus.end_marks import has_mark
+from actbench.data.corpus.eos import contains_eos
 from actbench.data.tasks.requests import BLIMP, MAIN_METRICS, RequestTask, load_blimp, load_requests, task_folder
 from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, lost_parts
 from actbench.errors import BadInput, Problem, unknown_name_hint
@@ -21,7 +21,7 @@ from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.kinds import check_decoder
 from actbench.evaluation.load import check_reads_text, start_tokens
 from actbench.evaluation.task_warnings import warn_of_constant
-from actbench.evaluation.text import end_marks_of, lossy_identity
+from actbench.evaluation.text import eos_strings_of, lossy_identity
 from actbench.evaluation.zero_shot.metrics import gives_one_answer, summarize
 from actbench.evaluation.zero_shot.scoring import Scorer
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
@@ -146,9 +146,9 @@ def _tokenization_identity(parent: Run, task: RequestTask | HarnessTask, literal
         if literal_end is not None:
             tokenization["literal_end_of_text"] = literal_end
         return tokenization
-    marks = end_marks_of(parent, literal_end)
-    if any(has_mark(request.context + request.continuation, marks) for request in task.requests):
-        tokenization["documents_end_at"] = marks
+    eos_strings = eos_strings_of(parent, literal_end)
+    if any(contains_eos(request.context + request.continuation, eos_strings) for request in task.requests):
+        tokenization["documents_end_at"] = eos_strings
     return tokenization
 
 
@@ -196,20 +196,20 @@ def _check_unknown_share(task: str, scorer: Scorer) -> None:
 def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
     """Returns the run's summary, and a line of JSON for each item."""
     requests = []
-    n_cut_items = 0
+    n_truncated_items = 0
     for item in task.items:
         encoded = [scorer.encode(request.context, request.continuation) for request in item.requests]
-        n_cut_items += any(request.is_cut(scorer.length) for request in encoded)
+        n_truncated_items += any(request.is_truncated(scorer.length) for request in encoded)
         requests += encoded
     _check_unknown_share(task.name, scorer)
     all_scores = iter(scorer.score(requests))
     scores = [list(islice(all_scores, len(item.requests))) for item in task.items]  # by item
-    too_long = [request for request in requests if request.is_cut(scorer.length)]
+    too_long = [request for request in requests if request.is_truncated(scorer.length)]
     n_split = sum(len(request.continuation) > scorer.length for request in too_long)
 
     summary = summarize(task, scores)
     summary["items"] = len(task.items)
-    summary["cut_items"] = n_cut_items
+    summary["cut_items"] = n_truncated_items
     summary["cut_contexts"] = len(too_long) - n_split
     summary["split_continuations"] = n_split
     if task.kind == "choice" and gives_one_answer(task, scores):

@@ -19,7 +19,7 @@ from lm_eval.models.utils import handle_stop_sequences, normalize_gen_kwargs
 from lm_eval.tasks import TaskManager
 from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
 
-from actbench.data.corpus.end_marks import has_mark
+from actbench.data.corpus.eos import contains_eos
 from actbench.data.tasks.requests import MAIN_METRICS
 from actbench.data.tokens.tokenizer import END_OF_TEXT
 from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_line
@@ -33,8 +33,8 @@ from actbench.files import user_path
 from actbench.store import Run, identity_hash
 from actbench.store.schema import Summary
 
-# For a task that is not in MAIN_METRICS, the headline metric is the first of these that the task reports.
-HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")
+# For a task that is not in MAIN_METRICS, the main metric is the first of these that the task reports.
+FALLBACK_METRICS = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")
 IN_HARNESS = {"lambada": "lambada_openai"}  # in the harness, "lambada" is a tag for two tasks
 RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
 MAX_GENERATED = 256  # tokens, unless the task sets its own limit
@@ -55,13 +55,13 @@ class ActbenchLM(TemplateLM):
         decoder = Run(user_path(run or ""))
         size = 32 if str(batch_size).startswith("auto") else int(batch_size)
         self.scorer = scorer or Scorer(decoder, load_on_device(decoder), size)
-        self._cut: set[tuple[str, ...]] = set()  # the texts of each request that exceeded the context length
+        self._truncated: set[tuple[str, ...]] = set()  # the texts of each request that exceeded the context length
 
-    def has_cut(self, sample: Sample) -> bool:
+    def was_truncated(self, sample: Sample) -> bool:
         """Whether any request of this already scored item exceeded the model's context length."""
         for arguments in sample["arguments"]:
             texts = tuple(argument for argument in arguments if isinstance(argument, str))
-            if texts in self._cut:
+            if texts in self._truncated:
                 return True
         return False
 
@@ -94,8 +94,8 @@ class ActbenchLM(TemplateLM):
         for texts, context, continuation in requests:
             request = Request(context, continuation)
             encoded.append(request)
-            if request.is_cut(self.max_length):
-                self._cut.add(texts)
+            if request.is_truncated(self.max_length):
+                self._truncated.add(texts)
         return self.scorer.score(encoded)
 
     def loglikelihood_rolling(self, requests: list[Any], disable_tqdm: bool = False) -> list[float]:
@@ -117,7 +117,7 @@ class ActbenchLM(TemplateLM):
             if settings["do_sample"]:
                 raise BadInput("only greedy generation is computed here, and the task asks for samples")
             if len(self.tok_encode(context)) > self.max_length:
-                self._cut.add((context,))
+                self._truncated.add((context,))
             until = handle_stop_sequences(settings["until"], END_OF_TEXT)
             texts.append(complete(self.scorer, context, until, settings["max_gen_toks"]))
         return texts
@@ -132,16 +132,17 @@ def manager() -> TaskManager:
 def check_name(name: str) -> None:
     """Raises BadInput for a task that the harness does not have, suggesting the closest name."""
     if name not in manager().all_tasks:
-        listed = f"here: {', '.join(LOCAL)}; in the harness: lm_eval ls tasks"
+        listed = f"the built-in tasks are {', '.join(LOCAL)}; `lm_eval ls tasks` lists those of the harness"
         hint = did_you_mean(name, [*LOCAL, *manager().all_tasks]) or listed
-        raise BadInput(Problem(f"unknown task '{name}', also in lm-evaluation-harness", "--tasks", hint=hint))
+        message = f"unknown task '{name}': neither actbench nor lm-evaluation-harness has it"
+        raise BadInput(Problem(message, "--tasks", hint=hint))
 
 
 def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, Any]]:
     """Scores a task zero-shot. Returns the run's summary and the items' metadata.
 
     Raises BadInput if `_load` fails, or if the harness rejects the task as multimodal or unsafe. Raises RunFailed if
-    the task reports none of the metrics in HEADLINES.
+    the task reports none of the metrics in FALLBACK_METRICS.
     """
     _seed()
     name = IN_HARNESS.get(task.name, task.name)
@@ -156,7 +157,7 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
     items = sum(count["effective"] for count in output["n-samples"].values())
     all_items = sum(count["original"] for count in output["n-samples"].values())
     summary = _summary_with_bits(name, loaded["tasks"], output, items)
-    summary["cut_items"] = sum(model.has_cut(sample) for _, sample in each_once(output["samples"]))
+    summary["cut_items"] = sum(model.was_truncated(sample) for _, sample in each_once(output["samples"]))
     samples = list(chain.from_iterable(output["samples"].values()))
     data = {
         "source": "lm-evaluation-harness",
@@ -165,7 +166,7 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
         "items": items,
         "of": all_items,
         "subset": items < all_items,
-        "items_sha256": _items_hash(samples, scorer.end_marks),
+        "items_sha256": _items_hash(samples, scorer.eos_strings),
     }
     return summary, data
 
@@ -198,7 +199,7 @@ def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
     for key, value in values.items():
         if isinstance(value, int | float) and "_stderr" not in key:
             numbers[key] = float(value)
-    scores = {key: value for key, value in numbers.items() if _metric(key) in HEADLINES}
+    scores = {key: value for key, value in numbers.items() if _metric(key) in FALLBACK_METRICS}
     if not scores:
         measured = ", ".join(sorted(numbers.keys() - {"sample_len"})) or "nothing"
         raise RunFailed(f"{name} reports no accuracy, only {measured}")
@@ -208,7 +209,7 @@ def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
         metric, comma, filter_name = key.partition(",")
         error = values.get(f"{metric}_stderr{comma}{filter_name}")
         errors[key] = error if isinstance(error, float) else None
-    preferred = (MAIN_METRICS.get(name), *HEADLINES)
+    preferred = (MAIN_METRICS.get(name), *FALLBACK_METRICS)
     headline = min(scores, key=lambda key: preferred.index(_metric(key)))
 
     summary: Summary = {"scores": scores}
@@ -225,17 +226,17 @@ def _metric(key: str) -> str:
     return key.partition(",")[0]
 
 
-def _items_hash(samples: list[dict[str, Any]], marks: tuple[str, ...]) -> str:
-    """Hashes the items. The hash differs if an end-of-text token in them is read as a token, not as ordinary text."""
+def _items_hash(samples: list[dict[str, Any]], eos_strings: tuple[str, ...]) -> str:
+    """Hashes the items. If an item contains an EOS string, the hash covers those strings too."""
     content: dict[str, Any] = {"items": [[sample["doc_hash"], sample["prompt_hash"]] for sample in samples]}
-    if any(_has_mark(sample, marks) for sample in samples):
-        content["documents_end_at"] = marks
+    if any(_contains_eos(sample, eos_strings) for sample in samples):
+        content["documents_end_at"] = eos_strings
     return identity_hash(content)
 
 
-def _has_mark(sample: dict[str, Any], marks: tuple[str, ...]) -> bool:
+def _contains_eos(sample: dict[str, Any], eos_strings: tuple[str, ...]) -> bool:
     arguments = chain.from_iterable(sample["arguments"])  # of all its requests
-    return any(isinstance(argument, str) and has_mark(argument, marks) for argument in arguments)
+    return any(isinstance(argument, str) and contains_eos(argument, eos_strings) for argument in arguments)
 
 
 def _seed() -> None:
@@ -249,7 +250,7 @@ def _load(name: str) -> Any:
     """Loads a task or a group. Raises BadInput if a data set is missing, or if a group has no aggregate metric."""
     try:
         loaded = manager().load([name])
-    except Exception as error:  # every data set's loader raises its own
+    except Exception as error:  # every data set's loader raises its own type of exception
         message = f"the task's data set cannot be loaded: {type(error).__name__}: {first_line(error)}"
         hint = "lm-evaluation-harness reads it from the Hugging Face hub, which needs a network"
         if name in (*LOCAL, *IN_HARNESS.values()):

@@ -14,13 +14,13 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from actbench.data.corpus.end_marks import split_text
+from actbench.data.corpus.eos import split_text
 from actbench.data.tokens.information_loss import unknown_share
 from actbench.data.tokens.tokenizer import load, special_tokens
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.kinds import check_decoder
 from actbench.evaluation.load import TOKENIZER, start_tokens
-from actbench.evaluation.text import end_marks_of
+from actbench.evaluation.text import eos_strings_of
 from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
@@ -34,7 +34,7 @@ class Request(NamedTuple):
     context: list[int]
     continuation: list[int]
 
-    def is_cut(self, length: int) -> bool:
+    def is_truncated(self, length: int) -> bool:
         """Whether the request is left-truncated at a context of `length` tokens. The last token is not an input."""
         return len(self.context) + len(self.continuation) - 1 > length
 
@@ -56,14 +56,14 @@ class Scorer:
         self.batch_size = batch_size
         self.device = next(model.parameters()).device
         self.tokenizer = load(run.file(TOKENIZER))
-        self.tokenizer.encode_special_tokens = True  # as in training, only end marks become special tokens
+        self.tokenizer.encode_special_tokens = True  # as in training, only EOS strings become special tokens
         self.start = start_tokens(run)
         special = special_tokens(self.tokenizer)
         self._sample_tokens: list[int] = []  # about the first SAMPLE tokens of the texts encoded so far
         self._sample_bytes = 0  # the size in bytes of the text that those tokens encode
         self._run_id = run.id
         self._end = special.end
-        self.end_marks = () if special.end is None else end_marks_of(run, literal_end)
+        self.eos_strings = () if special.end is None else eos_strings_of(run, literal_end)
         self.stops = {self.tokenizer.token_to_id(token) for token in special.ends}
         self._prefix_token = special.start if run.imported else special.end  # actbench trains without a start token
 
@@ -92,13 +92,13 @@ class Scorer:
     def tokens(self, text: str) -> list[int]:
         """Encodes a text. The only special token in the result is end-of-text, wherever the text spells it out."""
         tokens: list[int] = []
-        for number, document in enumerate(split_text(text, self.end_marks)):
+        for number, document in enumerate(split_text(text, self.eos_strings)):
             if number:
                 tokens.append(self.end_of_text)
             tokens += self.tokenizer.encode(document, add_special_tokens=False).ids
         if len(self._sample_tokens) < SAMPLE:
             self._sample_tokens += tokens
-            self._sample_bytes += len("".join(split_text(text, self.end_marks)).encode())
+            self._sample_bytes += len("".join(split_text(text, self.eos_strings)).encode())
         return tokens
 
     def encode(self, context: str, continuation: str) -> Request:

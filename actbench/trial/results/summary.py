@@ -17,7 +17,7 @@ from actbench.activations.swapping.slots import PROBE_WIDTH
 from actbench.analysis.cohorts import grouped, size_with_gelu
 from actbench.analysis.scaling import SizeTrend
 from actbench.analysis.trials import RUNS_FAILED, WINS
-from actbench.analysis.verdicts import LIMIT
+from actbench.analysis.verdicts import EARLY_GAIN_CAVEAT
 from actbench.config import ActivationSpec
 from actbench.errors import strip_control_chars
 from actbench.report.numbers import value_range
@@ -233,7 +233,7 @@ class TrialSummary:
             return [f"{length} Longer training may change the verdict."]
         longer = {SHORT_RECIPES[kind]: LONG_RECIPES[kind] for kind in SHORT_RECIPES}.get(self.trial.settings[0].file)
         remedy = f" For long runs, use --recipe {longer}." if longer else ""
-        return [f"{length} {LIMIT}{remedy}"]
+        return [f"{length} {EARLY_GAIN_CAVEAT}{remedy}"]
 
     def _tables(self) -> list[Table]:
         return tables_of(self.trial, self.baseline, self._all_results, list(self.failed))
