@@ -202,7 +202,7 @@ class ClaimFinding(NamedTuple):
     why: str = ""  # why the claim cannot be judged, or has no p-value
     effect: LayerEffect | None = None
     control: ControlTest | None = None
-    holds_paper: bool | None = None  # whether the confidence interval contains the claim's `published_points`
+    includes_paper_value: bool | None = None  # whether the confidence interval contains the claim's `published_points`
 
     @property
     def failed_control(self) -> ControlTest | None:
@@ -395,8 +395,8 @@ def _on_difference(claim: Claim, model: str, finding: Finding, test: Test) -> Cl
     if not finding.has_verdict:
         return ClaimFinding(model, "cannot be judged", difference, p, finding.reason)
     verdict = on_claim(decide(interval, difference.pairs, Policy(better=claim.expected_direction)))
-    holds_paper = None
+    includes_paper_value = None
     if claim.published_points is not None and difference.interval is not None:
         low, high = difference.interval
-        holds_paper = low <= claim.published_points <= high
-    return ClaimFinding(model, verdict, difference, p, finding.reason, holds_paper=holds_paper)
+        includes_paper_value = low <= claim.published_points <= high
+    return ClaimFinding(model, verdict, difference, p, finding.reason, includes_paper_value=includes_paper_value)

@@ -50,7 +50,7 @@ class MaskedLanguageModelHead(LanguageModelHead):
 
 
 class Pooler(nn.Module):
-    """BERT's pooler: a linear layer and a configurable activation, applied to the state that represents a text."""
+    """BERT's pooler: a linear layer and a configurable activation, applied to one hidden state per sequence."""
 
     def __init__(self, d_model: int, spec: ActivationSpec):
         super().__init__()
@@ -64,7 +64,7 @@ class Pooler(nn.Module):
 
 
 class Classifier(nn.Module):
-    """Dropout and a linear layer on the state that represents a text. A GPT's classifier has no dropout and no bias."""
+    """Dropout and a linear layer on the pooled hidden state. A GPT's classifier has no dropout and no bias."""
 
     def __init__(self, d_model: int, n_outputs: int, dropout: float, *, bias: bool = True):
         super().__init__()

@@ -40,7 +40,7 @@ def caveats(
         *_leaks(runs),
         *_pretraining([run for run in finished if run.measure == "pretrain"]),
         *_task_data(finished),
-        *draw_notes(compared),
+        *shared_subset_notes(compared),
         *_uninformative_scores(finished),
         *_outputs_alone_matched(compared),
         *_two_baselines(compared, baseline),
@@ -147,7 +147,7 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
         )
 
 
-def draw_notes(compared: Iterable[Cohort]) -> list[str]:
+def shared_subset_notes(compared: Iterable[Cohort]) -> list[str]:
     """Returns a note for each training-set size at which several pairs were fine-tuned on the same random subset."""
     shared: dict[int, set[int]] = {}
     for cohort in compared:

@@ -23,7 +23,7 @@ from actbench.analysis.layer_shapes import LayerEffect
 from actbench.analysis.statistics import Difference
 from actbench.analysis.suites import Suite
 from actbench.analysis.verdicts import in_words
-from actbench.report.caveats import draw_notes
+from actbench.report.caveats import shared_subset_notes
 from actbench.report.numbers import (
     count,
     difference_cell,
@@ -48,12 +48,12 @@ MEANING: dict[Verdict, str] = {
     "cannot be judged": "These runs cannot decide the claim.",
 }
 NOT_STATED = "This claim was not stated before the runs."
-ADDED = "The function was added with --add, so its test is corrected together with the study's other comparisons."
-SHAPES_DIFFER = "The layers' shapes differ significantly."
+ADDED = "The function was added with --add. Its p-value is corrected for the study's multiple comparisons."
+SHAPES_DIFFER = "The learned activation functions differ significantly between layers."
 
 
 class ControlFacts(TypedDict):
-    """The difference between the control and the baseline, as stored in tables.json."""
+    """The positive control (an under-trained model) minus the baseline, as stored in tables.json."""
 
     model: str
     mean: float | None
@@ -71,7 +71,7 @@ class FindingFacts(TypedDict):
     why: str
     share_between_layers: float | None
     control: ControlFacts | None
-    holds_paper: bool | None
+    holds_paper: bool | None  # whether the confidence interval includes the paper's value
 
 
 class ClaimRow(NamedTuple):
@@ -90,9 +90,8 @@ class ClaimText:
     """A claim and its verdict as text for the report. `data` holds the same as JSON data.
 
     `tested` says exactly what was tested. It includes the claim's date if the claim was stated before the first run
-    finished. `meaning` explains the verdict. `brief` is the same text, but if the claim has a single measured
-    difference, that difference replaces the first sentence. `cautions` are the sentences of `meaning` that qualify the
-    verdict.
+    finished. `meaning` explains the verdict. `brief` equals `meaning`, except that it opens with the measured
+    difference if the claim has only one. `cautions` are the sentences of `meaning` that qualify the verdict.
 
     `retention_notes` say how much of each gain in the short runs remains in the long runs. `has_one_length` is true if
     some difference was measured at only one training length, so that it could be an early gain that fades.
@@ -129,7 +128,7 @@ def claim_text(
 
     `statements` are dated snapshots of the study's claims, which show when this one was stated. `not_begun` is the
     number of runs that have not started. `is_added` marks a claim that nobody stated: the report generated it for a
-    function given with `--add`.
+    function given with `--add`. `means` are the study's pre-registered means over tasks.
     """
     verdict, results = judge(claim, comparison_set, means)
     claimed = evidence(claim, comparison_set)
@@ -218,9 +217,9 @@ def _compared_with_paper(findings: Sequence[ClaimFinding]) -> list[str]:
     """Says whether each confidence interval includes the paper's value, where the two are comparable."""
     sentences = []
     for finding in findings:
-        if finding.holds_paper is not None:
+        if finding.includes_paper_value is not None:
             whose = f" of {finding.model}" if len(findings) > 1 else ""
-            verb = "includes" if finding.holds_paper else "excludes"
+            verb = "includes" if finding.includes_paper_value else "excludes"
             sentences.append(f"The confidence interval{whose} {verb} the paper's value.")
     return sentences
 
@@ -237,7 +236,7 @@ def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
         elif comparison.cohort.task and comparison.variant.first.info["data"].get("subset"):
             sentences.append("The task is a subset of the published set.")
         cohorts += parts
-    return [*dict.fromkeys(sentences), *draw_notes(cohorts)]
+    return [*dict.fromkeys(sentences), *shared_subset_notes(cohorts)]
 
 
 def _scope(claimed: Sequence[Comparison]) -> list[str]:
@@ -253,7 +252,7 @@ def _scope(claimed: Sequence[Comparison]) -> list[str]:
 
 
 def _within_margin(claim: Claim, claimed: Sequence[Comparison]) -> list[str]:
-    """Returns a sentence for each difference smaller than the margin, because the verdict alone does not say so."""
+    """Returns a sentence for each difference within the equivalence margin, which the verdict does not show."""
     sentences = []
     for comparison in filter(claim.is_about, claimed):
         finding = comparison.finding
@@ -303,7 +302,7 @@ def _facts(finding: ClaimFinding) -> FindingFacts:
         "why": finding.why,
         "share_between_layers": finding.effect.share if finding.effect else None,
         "control": control,
-        "holds_paper": finding.holds_paper,
+        "holds_paper": finding.includes_paper_value,
     }
 
 

@@ -206,7 +206,7 @@ def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side
     [
         (
             {"caveat": NO_INPUT_SCALE},
-            "The output scale of silu was matched to GELU's, but its input scale could not be",
+            "Only the output RMS of silu could be matched to GELU's",
         ),
         ({"caveat": LARGE_INPUTS}, "could not be fully matched"),
         ({"baseline_caveat": NO_INPUT_SCALE}, "could not be fully matched"),

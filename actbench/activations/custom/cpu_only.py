@@ -1,7 +1,8 @@
 """Keeps a constructor's tensors on the CPU. Published activations often move them to CUDA if the machine has it.
 
-The checks run on CPU tensors, and the model moves the activation to the training device later. Moving it back to the
-CPU after construction is not enough, because random initial values would come from the GPU's unseeded generator.
+The checks run on CPU tensors, and the model moves the activation to the training device later. Letting the
+constructor use the GPU and then calling `.cpu()` would not work: its random initial values would come from the GPU's
+unseeded generator.
 """
 
 from collections.abc import Callable, Sequence

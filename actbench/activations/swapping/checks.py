@@ -11,7 +11,7 @@ from torch import nn
 from actbench.activations.base import tensors_of
 from actbench.activations.swapping.bypass import watch_calls
 from actbench.activations.swapping.observation import assumed_inputs, evaluating
-from actbench.activations.swapping.ranks import follow_buffers, is_distributed
+from actbench.activations.swapping.ranks import is_distributed, reload_fit_intervals
 from actbench.activations.swapping.record import RECORD, record_of
 from actbench.activations.swapping.slots import PROBE_WIDTH, Slot, all_slots, ancestors, on_cpu_in_fp64, slot_at
 
@@ -29,7 +29,7 @@ def watch(model: nn.Module, slots: Sequence[Slot]) -> None:
 
 def _before_call(module: Any, _: Any) -> None:
     if not torch.compiler.is_compiling() and not module.swap_follows_buffers and is_distributed():
-        follow_buffers(module)
+        reload_fit_intervals(module)
         module.swap_follows_buffers = True
 
 

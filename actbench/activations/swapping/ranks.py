@@ -1,4 +1,4 @@
-"""Gives an activation the same initial state on all ranks of a distributed job, even if their samples differ."""
+"""Gives an activation the same initial state on all ranks, even if each passes another `sample` to `swap`."""
 
 import hashlib
 import os
@@ -23,7 +23,7 @@ NO_GROUP_YET = Problem(
     hint="swap after torch.distributed.init_process_group, or after creating the TrainingArguments",
 )
 
-_SWAPS: Counter[str] = Counter()  # how often this process has swapped each function into each slot
+_SWAPS: Counter[str] = Counter()  # how often this process has swapped each function in at each module path
 
 
 def is_distributed() -> bool:
@@ -76,8 +76,11 @@ def _first_published(key: str, ours: bytes) -> bytes:
     return b"".join(bytes.fromhex(store.get(f"{key}/{position}").decode()) for position in positions)
 
 
-def follow_buffers(model: nn.Module) -> None:
-    """Reloads each fitted RAF's range from its record buffer, which DDP overwrites with the buffer of rank 0."""
+def reload_fit_intervals(model: nn.Module) -> None:
+    """Re-reads the input interval on which each RAF was fitted.
+
+    The interval is stored in a buffer with the swap's metadata, and DDP overwrites all buffers with those of rank 0.
+    """
     for name, module in model.named_modules():
         record = record_of(module)
         if record and record.fitted:

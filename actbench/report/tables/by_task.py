@@ -23,7 +23,7 @@ from actbench.analysis.statistics import Difference, spread
 from actbench.analysis.suites import GLUE, Suite, SuiteVariant, with_controls
 from actbench.analysis.task_means import Results, seed_means, task_means
 from actbench.messages import CONSTANT
-from actbench.report.caveats import draw_notes
+from actbench.report.caveats import shared_subset_notes
 from actbench.report.findings import no_verdict_notes
 from actbench.report.numbers import NumberFormat, difference_cell, digits_for, fixed, join, plural, value_range
 from actbench.report.quantities import WORDINGS, control_notes
@@ -98,7 +98,7 @@ def suite_tables(comparison_set: ComparisonSet) -> list[Table]:
             *_on_controls(controls),
             *(control_notes(of_tasks + comparisons) or _on_pretraining(suite, controls, rows)),
             *no_verdict_notes(comparisons),
-            *draw_notes(suite.parts.values()),
+            *shared_subset_notes(suite.parts.values()),
         ]
         if comparison_set.unfinished:
             notes.append(f"The report excludes {plural(len(comparison_set.unfinished), 'failed or unfinished run')}.")

@@ -195,8 +195,8 @@ def _partly_matched(results: Sequence[Result]) -> str:
         return " Whole blocks are not scale-matched, so this result may be due to scale."
     if all(result.caveat in ONLY_OUTPUT_MATCHED and not result.baseline_caveat for result in results):
         return (
-            f" The output scale of {results[0].label} was matched to GELU's, but its input scale could not be. Another "
-            "input scale, such as f(4x), might give a different result."
+            f" Only the output RMS of {results[0].label} could be matched to GELU's. Multiplying its input by a "
+            "constant, such as 4, might give a different result."
         )
     return " The scale could not be fully matched to GELU's, so rescaling, as in f(4x), might change the result."
 
