@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from actbench.training.trainer.pretraining import PretrainingModule
     from actbench.trial.run import try_activations
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 __all__ = [
     "PretrainingData",
     "PretrainingModule",
