@@ -1,7 +1,7 @@
-"""Notes on how long the runs were trained, and on how that limits their verdicts.
+"""Writes the report's footnotes on how long the runs were trained, and on how that limits their verdicts.
 
-No training length is known to be enough. In a narrow BERT, a gain that is significant at 30 tokens per parameter is no
-longer significant at 120.
+We know of no training length beyond which a verdict stops changing. In a narrow BERT, a gain that is significant at 30
+tokens per parameter is no longer significant at 120.
 """
 
 from collections.abc import Iterable
@@ -68,10 +68,10 @@ def model_notes(cohorts: Iterable[Cohort]) -> list[str]:
     return [f"{'; '.join(described)}."] if described else []
 
 
-def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) -> list[str]:
+def length_notes(comparisons: Iterable[Comparison], *, with_caveat: bool = True) -> list[str]:
     """Returns a note that says after how many training steps the differences were measured.
 
-    A `retention_note` follows for each comparison that was made at two training lengths. With `with_limit`, the first
+    A `retention_note` follows for each comparison that was made at two training lengths. With `with_caveat`, the first
     note ends with EARLY_GAIN_CAVEAT, unless every comparison was made at two lengths. The list is empty if no model
     was pre-trained here.
     """
@@ -89,8 +89,8 @@ def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) 
     if not steps:
         return []
     models = [f"{value_range(of_model)} steps of {model}" for model, of_model in steps.items()]
-    limit = f" {EARLY_GAIN_CAVEAT}" if with_limit and (has_one_length or not retention_notes) else ""
-    return [f"Measured after {join(models)}.{limit}", *retention_notes]
+    caveat = f" {EARLY_GAIN_CAVEAT}" if with_caveat and (has_one_length or not retention_notes) else ""
+    return [f"Measured after {join(models)}.{caveat}", *retention_notes]
 
 
 def retention_note(comparison: Comparison) -> str:

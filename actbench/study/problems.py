@@ -54,7 +54,7 @@ class _PlannedRuns:
 
     def __init__(self, recipes: Iterable[Recipe]):
         self.labels: set[str] = set()
-        # By model, and then by variant: the activation's name, with its attention unless that is softmax.
+        # model -> variant -> seeds. A variant is the activation's name, plus the attention type if that is not softmax.
         self._seeds: dict[str, dict[str, set[int]]] = {}
         for recipe in recipes:
             label = activation_label(recipe.model)
@@ -71,7 +71,8 @@ class _PlannedRuns:
         for variant in (name, _variant_of(activation)):
             if variant in by_variant:
                 return by_variant[variant]
-        # No run has this activation with softmax. Its name is still unambiguous if all its runs share one attention.
+        # No run combines this activation with softmax attention. The bare name still identifies the activation if all
+        # its runs use the same attention type.
         variants = [variant for variant in by_variant if activation_in_label(variant) == name]
         return by_variant[variants[0]] if len(variants) == 1 else set()
 
@@ -106,7 +107,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]], *, is_comp
 
     if not re.fullmatch(r"stated[a-z0-9._-]{0,62}\.json", study.record):  # other names could overwrite a report file
         yield "record", f"'{study.record}' is not a valid file name here", "write stated-NAME.json, in lower case"
-    if study.exchange_rate:
+    if study.exchange_rate:  # the estimate of the extra tokens that the baseline needs to reach the same loss
         yield from _exchange_rate_problems(all_recipes)
         if study.baselines:
             yield "exchange_rate", "needs one baseline for all models", "remove either it or 'baselines'"
@@ -142,7 +143,11 @@ def _baselines_problems(study: Study, runs: _PlannedRuns) -> Problems:
 
 
 def _shorter_problems(heading: str, noun: str, pairs: dict[str, str], study: Study, runs: _PlannedRuns) -> Problems:
-    """Finds entries of `controls` or `first_looks` whose shorter runs cannot be paired with their model's runs."""
+    """Finds entries of `controls` or `first_looks` whose shorter runs cannot be paired with their model's runs.
+
+    Both keys map a model to a version of it that trains for fewer steps. In `controls`, that version is a positive
+    control, which a metric should detect as worse. In `first_looks`, it gives an early result.
+    """
     for model, shorter in pairs.items():
         key, baseline = f"{heading}.{model}", study.baseline_of(model)
         unknown = [name for name in (model, shorter) if name not in runs.models]
@@ -214,7 +219,7 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
         elif name == "model.attention":
             yield f"{key}.grid.{name}", "it is compared, not tuned", "put it under axes"
         elif "." not in name or "," in name:
-            yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
+            yield f"{key}.grid.{name}", "each entry of a grid must name exactly one setting", "such as optimizer.lr"
 
     lrs = set(map(str, experiment.grid.get(LR_KEY, ())))  # as text: an invalid value may be an unhashable list
     hint = f"as in grid: {{{LR_KEY}: [2e-3, 4e-3, 8e-3]}}"
@@ -236,7 +241,8 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
         return
     if follow_up.finetune.startswith("squad") and families - {"bert"}:
         yield key, "fine-tuning on SQuAD needs a BERT", ""
-    # A mode that needs coefficients skips the models that have none. That is a mistake only if it skips every model.
+    # A `tune` setting that trains the activation's coefficients skips models whose activation is not learnable.
+    # That is a mistake only if it skips every model.
     mode = follow_up.settings.tune
     if mode in WITHOUT_COEFFICIENTS and recipes and not any(expected_runs(follow_up, recipe) for recipe in recipes):
         hint = f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"
@@ -355,7 +361,7 @@ def _claim_problems(claim: Claim, key: str, study: Study, runs: _PlannedRuns) ->
 
 
 def _shapes_problems(claim: Claim, key: str, recipes: Sequence[Recipe]) -> Problems:
-    """Checks a claim about shapes: finds keys that do not apply, and models without learnable functions to compare."""
+    """Checks a claim that the learned functions differ by layer: it needs learnable activations, and few keys apply."""
     for name in ("against", "measure", "task", "train_size", "direction", "margin"):
         if getattr(claim, name):
             yield f"{key}.{name}", "does not apply to a claim about shapes", "leave it out"

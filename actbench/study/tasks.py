@@ -35,7 +35,7 @@ class Task:
     recipe: Recipe | None = None
     parent: str = ""
     follow_up: FollowUp | None = None
-    partner: str = ""  # the id of an existing run that these runs are compared with, and whose precision they use
+    partner: str = ""  # the id of an existing run to compare with; these runs use its dtype (bf16 or fp32)
     shares_code: bool = False  # other runs reuse its compiled code, so even a short run is compiled
 
 
@@ -57,7 +57,7 @@ class TaskResult:
 
 
 def plan_run(recipe: Recipe, runs: Path, shares_code: bool = False) -> Plan | ImportPlan:
-    """Plans to train a recipe, or to import its checkpoint. Logs only warnings and notices of slow steps."""
+    """Plans to train the recipe or import its checkpoint. Logs only warnings, and slow work such as tokenising."""
     if recipe.corpus.source == "checkpoint":
         return plan_import(recipe, runs)
     with only_from(NOTICE):
@@ -105,8 +105,8 @@ def _pretrain(
     recipe: Recipe, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None, shares_code: bool
 ) -> None:
     if recipe.corpus.source == "builtin":
-        # Create the run's folder first. Otherwise planning could reuse a run that was trained on another version of the
-        # built-in corpus.
+        # If this run's folder does not exist, planning falls back to a run that was trained on another version of the
+        # built-in corpus. Creating the folder prevents that.
         (runs / run_ids[0]).mkdir(parents=True, exist_ok=True)
     with muted():  # the study has already logged the messages from planning
         planned = plan_run(recipe, runs, shares_code)
@@ -133,8 +133,8 @@ def _follow_up(
     plans = [planned for planned in plan_follow_up(parent, follow_up, runs) if planned.run.id in run_ids]
     if len(plans) < len(run_ids):
         raise ActbenchError(
-            "on this machine the downstream job gives other runs: its corpus or task data differs from that on the "
-            "machine that runs the study"
+            "the downstream job's run IDs on this machine differ from the planned ones: its corpus or task data "
+            "differs from that on the machine that runs the study"
         )
     for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)], partner):
         pass

@@ -39,7 +39,7 @@ def test_a_grid_that_cannot_choose_is_refused(problems):
         ({"model.activation.name": ["relu"]}, "grid.model.activation.name: 'model.activation.name' sets it too"),
         ({"tokenizer.vocab_size": [300, 400]}, "it changes what the loss measures"),
         ({"model.mask_fraction": [0.1, 0.2]}, "it changes what the loss measures"),
-        ({"optimizer": [{"lr": 1e-3}, {"lr": 1e-2}]}, "a grid tries single keys of a section"),
+        ({"optimizer": [{"lr": 1e-3}, {"lr": 1e-2}]}, "each entry of a grid must name exactly one setting"),
         ({"optimizer.lr": []}, "grid.optimizer.lr"),
     ):
         assert expected in problems(experiment(grid=grid))

@@ -29,8 +29,8 @@ from actbench.report.tables.worth import worth_sentence
 
 TITLE = "Paired differences: below zero is better for a loss (nats), above zero for a score (points)"
 CORRECTED = (
-    "p-values and confidence intervals are corrected for multiple comparisons within each model (Holm). "
-    "Pre-registered claims are not corrected."
+    "A row that tests a pre-registered claim is not corrected for multiple comparisons. In the other rows, p-values "
+    "and confidence intervals are corrected within each model (Holm)."
 )
 MEANS_CORRECTED_SEPARATELY = "The means over tasks are corrected as a separate family of comparisons."
 
@@ -84,7 +84,7 @@ def verdicts_table(
     scroll off the screen. Only the `evidence` table, with our published results, comes after that.
     """
     differences = verdict_rows(comparison_set)
-    notes = length_notes(comparison_set.all, with_limit=is_last and not any(claim.has_one_length for claim in claims))
+    notes = length_notes(comparison_set.all, with_caveat=is_last and not any(claim.has_one_length for claim in claims))
     notes = [note for note in notes if all(note not in claim.retention_notes for claim in claims)]
     notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or comparison_set.unfinished else CORRECTED)
     if any(comparison.difference for comparison in comparison_set.means):

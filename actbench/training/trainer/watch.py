@@ -1,9 +1,9 @@
-"""Detects where the steps of a fit deviate from the recipe.
+"""Detects where the training steps of `Trainer.fit` deviate from the recipe.
 
 A subclass, a hook or a callback may add a penalty to the loss, edit the gradients or the weights, or change the
 optimiser. Such a run must not be paired with an unmodified run. Checking which methods are overridden would not work,
-because most overrides only log. Instead, the module notes the values that its own code produces, and compares them with
-the values that the Trainer then uses.
+because most overrides only log. Instead, actbench's LightningModule saves the values that it computes, and compares
+them with the values that the Trainer then uses.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -23,7 +23,7 @@ class Watch:
     """Notes values under labels such as "loss", and records a deviation from the recipe when a value has changed."""
 
     def __init__(self, module_name: str, callback_names: Sequence[str] = ()):
-        # A deviation names its possible causes, so that two runs that deviate in different ways are not paired either.
+        # Runs are paired only if their recorded deviations match. These names tell different deviations apart.
         self.suspects = f"{module_name} or {' or '.join(callback_names) or 'a callback'}"
         self._noted: dict[str, object] = {}
 
