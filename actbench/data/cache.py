@@ -80,7 +80,7 @@ def fetch(folder: Path, build: Build, title: str) -> Entry:
                 entry = open_entry(folder, verify=True)  # the process that held the lock may have built it
                 if entry is None:
                     reason = "the cache entry is damaged" if folder.exists() else "not in the cache yet"
-                    log.log(NOTICE, f"{title}: packing ({reason})")
+                    log.log(NOTICE, f"{title}: preparing ({reason})")
                     return _build(folder, build, title)
         except OSError as error:
             hint = "free some space or set ACTBENCH_CACHE to another folder"

@@ -278,7 +278,7 @@ def _amount_over_models(findings: Sequence[ClaimFinding], claim: Claim) -> str:
     """Formats a single difference with its confidence interval, or the range of several. Empty if there is none."""
     effects = [finding.effect for finding in findings if finding.effect]
     if effects:
-        return f"layer explains {_share(effects)} of variance, {_p(max(effect.p_value for effect in effects))}"
+        return f"{_share(effects)} of variance by layer, {_p(max(effect.p_value for effect in effects))}"
     differences = [finding.difference for finding in findings if finding.difference]
     means = [difference.mean for difference in differences if difference.mean is not None]
     if not means:

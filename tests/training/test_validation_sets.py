@@ -77,7 +77,7 @@ def test_a_set_that_is_too_short_or_missing_is_named(actbench, tiny_recipe, tmp_
     recipe = tiny_recipe("gpt", validation={"sets": {"gone": [str(tmp_path / "shorter.txt")]}})
     message = actbench("data", "prepare", "-r", recipe, check=2).stderr
     assert "shorter.txt: validation.sets.gone: no such file" in message and "short.txt" in message
-    assert "packing" not in message
+    assert "preparing" not in message
 
 
 def with_set(root, seed, loss, text="a", activation="gelu"):
