@@ -44,7 +44,7 @@ MAX_STD = 0.8
 PROPORTIONAL = 1e-6  # outputs count as proportional if a linear fit leaves less than this fraction of their variance
 EQUAL = 2e-3  # the largest relative difference at which two functions count as the same
 
-NO_INPUT_SCALE = "no input scale makes it as nonlinear as GELU, so only its output scale is matched"
+NO_INPUT_SCALE = "no input scale gives it the same nonlinearity as GELU, so only its output scale is matched"
 DISTANT_BEND = "scaling its input would only reach a distant clamp or bend, so only its output scale is matched"
 LEAVES_CONSTANT = "scaling its input would leave it almost constant at f(0), so only its output scale is matched"
 LARGE_INPUTS = "scale matching makes its inputs far larger, so a clamp meant as a safeguard may now shape the function"

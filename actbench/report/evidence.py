@@ -96,7 +96,9 @@ def evidence_table(comparison_set: ComparisonSet) -> Table:
             largest.append(f"{name} is {verdict} at {size} ({_cell(top.mean, top.interval)} nats)")
     columns = [text("difference"), number("your runs", "yours"), number("our published runs", "ours")]
     title = "Your runs beside ours: Δ loss in nats (95% CI); below zero is better"
-    note = f"Results vary by set-up. In the largest model for each claim, {'; '.join(largest)}. See docs/results.md."
+    note = (
+        f"Results vary by set-up. In our own largest model for each claim, {'; '.join(largest)}. See docs/results.md."
+    )
     return Table.of("evidence", title, columns, rows, [note])
 
 

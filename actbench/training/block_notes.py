@@ -49,7 +49,7 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
     blueprint = custom.blueprint
     if sizes := size_values(blueprint.cls, blueprint.options, blueprint.width, blueprint.model):
         values = ", ".join(f"{setting}={value:g}" for setting, value in sizes.items())
-        yield f"  chosen to match parameters at a width of {blueprint.width}: {values}"
+        yield f"  chosen to match the parameter count at a width of {blueprint.width}: {values}"
 
     drawn = custom.drawn_matrices()
     reinitialised = [f"{matrix.parameter} ({role.rpartition('.')[2]})" for role, matrix in drawn.items()]

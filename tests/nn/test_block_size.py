@@ -46,7 +46,7 @@ def inner_width(model):
 )
 def test_the_values_that_match_it_are_used_and_printed(name, width, values):
     model = section(name, width)
-    assert f"  chosen to match parameters at a width of {width}: {values}" in describe_blocks(model)
+    assert f"  chosen to match the parameter count at a width of {width}: {values}" in describe_blocks(model)
     facts = size(model, 512, 8)
     assert facts["parameters_ratio_to_gelu"] == pytest.approx(1, abs=0.01)
     assert facts["ffn_flops_ratio_to_gelu"] == pytest.approx(1, abs=0.1)

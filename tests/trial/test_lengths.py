@@ -88,7 +88,7 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
 
     relu, gelu = (report["units"][name] for name in ("relu", "gelu"))
     assert relu["width"] == 64 and f"Max activation: relu {relu['largest_input']:.1f}, gelu" in again.stdout
-    needed = "Neurons needed per token to stay within 1% of the perplexity (CETT sparsity)"
+    needed = "Neurons needed per token, if zeroing the rest may raise perplexity by 1%"
     assert f"\n{needed}: relu {relu['percent_needed']:.0f}% (" in again.stdout
     assert relu != gelu
 

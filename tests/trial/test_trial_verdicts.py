@@ -206,7 +206,7 @@ def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side
     [
         (
             {"caveat": NO_INPUT_SCALE},
-            "Scale matching rescaled the output of silu, but found no suitable factor for its input",
+            "Only the output of silu was scale-matched, not its input",
         ),
         ({"caveat": LARGE_INPUTS}, "could not be fully matched"),
         ({"baseline_caveat": NO_INPUT_SCALE}, "could not be fully matched"),

@@ -42,7 +42,7 @@ def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | No
     optimizer = f"optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=lr{lr_argument}))"
     if not is_gated(get(name), options):
         plain = f"actbench.swap(model, {quoted}, from_scratch=True, plain_blocks=True{scaled})"
-        return [f"# gated blocks (as in LLaMA) become ungated, same size: {UNGATED}", plain, optimizer]
+        return [f"# each gated MLP becomes {UNGATED}, with as many parameters", plain, optimizer]
     return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
 
 

@@ -195,8 +195,8 @@ def _partly_matched(results: Sequence[Result]) -> str:
         return " Whole blocks are not scale-matched, so this result may be due to scale."
     if all(result.caveat in ONLY_OUTPUT_MATCHED and not result.baseline_caveat for result in results):
         return (
-            f" Scale matching rescaled the output of {results[0].label}, but found no suitable factor for its input. "
-            "So the verdict might change if you rescale the input yourself."
+            f" Only the output of {results[0].label} was scale-matched, not its input, so this result may still depend "
+            "on the scale of the input."
         )
     return " The scale could not be fully matched to GELU's, so rescaling, as in f(4x), might change the result."
 

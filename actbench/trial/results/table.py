@@ -57,7 +57,7 @@ def lengths_tables(results: Sequence[Result], baseline: str, margin: float, fail
     columns = (text("length"), *RESULT_COLUMNS)
     firsts = [of_setting[0] for of_setting in grouped(results, lambda result: result.setting).values()]
     lengths = join(f"{each.recipe.total_steps:,} steps {each.setting}" for each in firsts)
-    scale = "Scale-matched runs are trained only if an unscaled difference needs explaining."
+    scale = "Scale-matched runs are normally trained only after a significant difference in the long runs."
     notes = [f"Each model trains for {lengths}, at the same learning rate. {scale}"]
     return [Table.of("try", _title(firsts[-1]), columns, rows, [*notes, *_notes(results, baseline, margin, failed)])]
 

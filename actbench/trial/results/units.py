@@ -22,7 +22,7 @@ from actbench.store.findings import UnitsFindings
 from actbench.trial.results.result import Result
 
 FOLDER = "units"  # holds the analyses inside the trial's folder, so that they are not listed among the user's runs
-NEEDED = "Neurons needed per token to stay within 1% of the perplexity (CETT sparsity)"
+NEEDED = "Neurons needed per token, if zeroing the rest may raise perplexity by 1%"
 
 
 class Units(NamedTuple):
