@@ -1,7 +1,7 @@
-"""The tables of polycom-sizes, a study that changes only the model's size."""
+"""The tables of raft-sizes and polycom-sizes, the studies that change only the model's size."""
 
 from evidence import PairedExperiment
-from pooled import POLY_NORM, POLY_RELU, Claim
+from pooled import POLY_NORM, POLY_RELU, RAF_IN_BERTS, Claim
 from study_tables import markdown, read_rows
 
 from actbench.analysis.grids import GRID_SEED
@@ -13,6 +13,8 @@ from actbench.report.spelling import spelled
 def tables() -> dict[str, str]:
     """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     return {
+        "BERT parameters": _differences([RAF_IN_BERTS]),
+        "BERT of the study": _learning_rates("raft-sizes"),
         "GPT parameters": _differences([POLY_NORM, POLY_RELU]),
         "GPT of the study": _learning_rates("polycom-sizes"),
     }

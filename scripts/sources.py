@@ -20,7 +20,7 @@ BERT, GPT, MIXTURE = "BERT", "decoder", "mixture of experts"  # the values of `k
 # The manual's term for each value of `start` in tests.csv.
 INITIALISATIONS = {"plain": "default init", "quiet": "zero-init", "local": "local-attention init"}
 BOOKS, LIBRARY, MIXED_TEXT = "twenty books", "387 books", "books and Wikipedia"
-SIZE_STUDIES = ("polycom-sizes",)  # their models differ only in size
+SIZE_STUDIES = ("raft-sizes", "polycom-sizes")  # their models differ only in size
 
 
 class Setup(NamedTuple):
@@ -81,6 +81,7 @@ SOURCES = [
     Source("raft-narrow"),
     Source("raft-tasks", BOOKS),
     Source("raft-draws", BOOKS),
+    Source("raft-sizes", LIBRARY),
     Source("raft-decay", BOOKS, remark="other settings of RAF, paired with the runs of raft-tasks"),
     Source("raft-glue"),
     Source("raft-local", BOOKS),

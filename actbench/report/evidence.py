@@ -97,7 +97,7 @@ def evidence_table(comparison_set: ComparisonSet) -> Table:
     columns = [text("difference"), number("your runs", "yours"), number("our published runs", "ours")]
     title = "Your runs beside ours: Δ loss in nats (95% CI); below zero is better"
     note = (
-        f"Results vary by set-up. In our own largest model for each claim, {'; '.join(largest)}. See docs/results.md."
+        f"Results vary by set-up. In our own largest models with a verdict, {'; '.join(largest)}. See docs/results.md."
     )
     return Table.of("evidence", title, columns, rows, [note])
 

@@ -1,5 +1,5 @@
-# Does RAF's gain persist in a larger BERT? About 6 core-hours. polycom/dense-sizes says where to get the corpus.
-#   actbench study run raft-sizes --jobs 2 --set hardware.precision=bf16
+# Does RAF's gain persist in a larger BERT? About 14 core-hours. polycom/dense-sizes says where to get the corpus.
+#   actbench study run raft-sizes --jobs 2 --set hardware.precision=fp32
 name: raft-sizes
 title: RAF against GELU, by model size
 about: >-

@@ -55,8 +55,7 @@ def test_every_file_of_paired_runs_is_in_the_table():
     same_runs = {"findings-epyc", "findings-python-3.14"}  # the seeds of `findings`, in another environment
     # The first two compare token budgets and kinds of attention. The last two are read under other names.
     others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
-    unfinished = {"raft-sizes"}  # lacks its largest model
-    assert files - in_table == one_activation | settings | same_runs | others | unfinished
+    assert files - in_table == one_activation | settings | same_runs | others
 
 
 @pytest.mark.slow

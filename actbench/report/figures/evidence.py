@@ -32,7 +32,7 @@ def plot_evidence(claims: Sequence[ClaimEvidence], comparisons: Sequence[Compari
     panels[0].set_ylabel("Δ loss in nats\n(below 0 is a gain)", color=INK, size=FONT_SIZE)
     panels[1].set_xlabel("parameters", color=INK, size=FONT_SIZE)
     handles = [
-        _legend_handle("only the size changes", "s", BLUE, BLUE),
+        _legend_handle("sweep over model size", "s", BLUE, BLUE),
         _legend_handle("the paper", "D", INK, INK),
     ]
     handles += [
