@@ -33,4 +33,4 @@ def test_a_study_reports_slow_steps_of_planning_and_no_details(tiny_recipe, stud
     tiny_recipe("gpt")
     with sent_to((lines := []).append):
         planned(study_file(experiments=[experiment("gpt.yaml")]))
-    assert len(lines) == 1 and "packing" in lines[0]
+    assert len(lines) == 1 and "preparing" in lines[0]

@@ -58,7 +58,7 @@ def test_the_keys_of_one_axis_vary_together(study):
         ({"model.d_model, model.d_model": [[16, 32]]}, {}, "'model.d_model' sets it too"),
         ({SIZE: SIZES, "model.d_ff": [32]}, {}, "'model.d_ff' sets it too"),
         ({SIZE: SIZES}, {"model.d_ff": [32, 64]}, "'model.d_ff' sets it too"),
-        ({}, {"optimizer.lr, optimizer.weight_decay": [[1e-3, 0.1], [2e-3, 0.2]]}, "single keys"),
+        ({}, {"optimizer.lr, optimizer.weight_decay": [[1e-3, 0.1], [2e-3, 0.2]]}, "exactly one setting"),
     ],
 )
 def test_a_faulty_joint_axis_is_refused_with_its_line(study, axes, grid, words):
