@@ -210,6 +210,8 @@ def write_report(
         data["added"] = [claim.data for claim in of_added]
     write_json(folder / "tables.json", data)
     last_notes = [*filter(None, [note]), *edge_notes(tried, [key for key in chosen if "." in key]), *report.slopes]
+    if report.slopes and report.scaling and not report.scaling.problem:
+        last_notes.append(f"The figure against model size is {folder / report.scaling.file}")
     return verdicts_table(
         comparison_set, report.claims, text.not_begun, worth, last_notes=last_notes, evidence=evidence
     )

@@ -156,4 +156,5 @@ def test_a_report_ends_with_the_slope_and_has_the_figure(runs, tmp_path):
     ending = write_report(tmp_path, StudyText("Title", ""), runs, "gelu").to_text(500)
     for text in (ending, *((tmp_path / name).read_text(encoding="utf-8") for name in ("report.md", "report.html"))):
         assert f"{SLOPE:+.4f} nats per doubling" in text
+    assert str(tmp_path / "figures/scaling.svg") in ending
     assert (tmp_path / "figures/scaling.pdf").read_bytes().startswith(b"%PDF")
