@@ -18,8 +18,8 @@ from actbench.report.tables.table import Table, number, text
 FILE = "evidence.json"
 DIGITS = 3
 CAPTION = (
-    "Squares are our models that differ only in size, and circles are our other models. Each has its 95% confidence "
-    "interval. A star is the mean of your runs. A diamond is the paper's value, from the training loss of one seed."
+    "Squares are our sweep over model size, and circles are our other models. Each has its 95% confidence interval. "
+    "A star is the mean of your runs. A diamond is the paper's value, from the training loss of one seed."
 )
 
 
@@ -31,7 +31,7 @@ class Model(NamedTuple):
     parameters: int
     mean: float
     interval: Interval
-    in_size_series: bool  # it is one of the models that differ only in size
+    in_size_series: bool  # it belongs to our sweep over model size
 
     def is_like(self, comparison: Comparison) -> bool:
         recipe = comparison.variant.first.recipe
