@@ -65,13 +65,13 @@ def result(tmp_path_factory):
         (
             (-0.004,),
             (-0.004,),
-            f"better {SMALL}, unscaled and scale-matched",
+            f"better {SMALL} when unscaled and when scale-matched",
             "by less than the margin. Use silu only if it is cheaper",
         ),
         (
             (-0.03,),
             (-0.03,),
-            "better, unscaled and scale-matched",
+            "better when unscaled and when scale-matched",
             "Keep silu, and check whether the gain holds: THOROUGH",
         ),
         (
@@ -91,13 +91,13 @@ def result(tmp_path_factory):
             (-0.009,),
             (-0.007,),
             f"better when unscaled, better {SMALL} when scale-matched",
-            "better than gelu, unscaled and scale-matched",
+            "better than gelu both unscaled and scale-matched",
         ),
-        ((0.03,), (0.03,), "worse, unscaled and scale-matched", "so its shape is the cause"),
+        ((0.03,), (0.03,), "worse when unscaled and when scale-matched", "so its shape is the cause"),
         (
             (0.066,),
             (0.012,),
-            "worse, unscaled and scale-matched",
+            "worse when unscaled and when scale-matched",
             "of its scale: use 0.579 f(1.72x). Its shape still accounts for 0.012",
         ),
         ((0.0,), (0.03,), "equivalent when unscaled, worse when scale-matched", "Change the function"),
@@ -263,7 +263,7 @@ def test_a_win_in_the_decoder_of_try_leads_to_the_ladder_and_names_the_optimiser
 @pytest.mark.parametrize(
     ("means", "trend", "ending"),
     [
-        ([-0.03], None, "better, unscaled and scale-matched."),
+        ([-0.03], None, "better when unscaled and when scale-matched."),
         ([-0.03, -0.03], "holds", "compare the logs with actbench verdict."),
         ([-0.03, 0.0], "fades", "equivalent at 4 times the tokens."),
         ([-0.03, 0.03], "reverses", "so it is not trained in larger models."),

@@ -71,7 +71,7 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
             return _gain_with_biases(result, baseline)
         case "small gain":
             return (
-                f"{name} is better than {baseline}, unscaled and scale-matched, but the scale-matched gain is less "
+                f"{name} is better than {baseline} both unscaled and scale-matched, but the scale-matched gain is less "
                 "than the margin. If such a small gain matters to you, check whether it holds, with a smaller "
                 f"--margin: {thorough}"
             )

@@ -153,7 +153,7 @@ class Result(Evidence):
             return f"{written} when unscaled"
         if written == matched:
             is_conclusive = self.written_verdict in ("better", "level", "worse")
-            return f"{written}, unscaled and scale-matched" if is_conclusive else written
+            return f"{written} when unscaled and when scale-matched" if is_conclusive else written
         if self.standing == "beats once scaled":
             return f"better than {baseline} when scale-matched{advice}"
         if self.standing == "level" and self.matched_verdict == "level":
