@@ -15,7 +15,7 @@ import pandas as pd
 import raft_tables
 import raft_task_tables
 from scipy import stats
-from sources import BERT, BOOKS, MIXED_TEXT, SIZE_STUDIES, SOURCES, Setup, Source, setup_of
+from sources import BERT, BOOKS, MIXED_TEXT, SOURCES, Setup, Source, setup_of
 from study_tables import RESULTS, Pair, finding_by_seed, finding_on_tasks, read_rows, results_of
 
 from actbench.analysis.controls import ControlTest
@@ -26,7 +26,6 @@ from actbench.analysis.layer_shapes import layer_effect
 from actbench.analysis.quantities import Quantity
 from actbench.analysis.statistics import Difference
 from actbench.analysis.task_means import Results, shared_draws
-from actbench.analysis.verdicts import ENOUGH_PAIRS
 from actbench.report.quantities import WORDINGS
 
 FILE = RESULTS.parent / "tests.csv"
@@ -37,7 +36,6 @@ TUTORIALS_MODEL = "the tutorial's LLaMA"
 AT_GELUS_LR = " (gelu's rate)"
 STALLS = "a BERT without local-attention init may stall on a loss plateau"
 ONE_PAIR = "only one pair of runs"
-TOO_FEW_PAIRS = "fewer than the six pairs that the study planned"
 ONE_CHECKPOINT = "pairs of fine-tuning runs from one checkpoint"
 OTHER_PRECISION = "not properly paired: RAF ran in bf16, and GELU in fp32"
 # Each activation is compared with its study's baseline. These pairs are also compared wherever a model has both.
@@ -142,8 +140,6 @@ def _experiment(
     remark = source.remark or (STALLS if (setup.kind, setup.start) == (BERT, "plain") else "")
     if difference.pairs < 2:
         remark = ONE_PAIR
-    elif source.name in SIZE_STUDIES and difference.pairs < ENOUGH_PAIRS:
-        remark = TOO_FEW_PAIRS
     runs = tuple(sorted(rows[rows["activation"].isin(pair)]["run"]))
     return PairedExperiment(
         *pair, measure, difference.estimate, difference.pairs, source.name, model, setup, source.text, runs, remark

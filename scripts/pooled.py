@@ -66,7 +66,7 @@ class Claim:
 
     @property
     def size_series(self) -> list[PairedExperiment]:
-        """The experiments that differ only in model size, smallest first. The smallest model's is not long."""
+        """The experiments of the sweep over model size, smallest first. The smallest model's is not long."""
         return [experiment for experiment in self.experiments if experiment.source in SIZE_STUDIES]
 
     @cached_property

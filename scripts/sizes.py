@@ -1,4 +1,4 @@
-"""The tables of raft-sizes and polycom-sizes, the studies that change only the model's size."""
+"""The tables of raft-sizes and polycom-sizes, which train one architecture at several widths."""
 
 from evidence import PairedExperiment
 from pooled import POLY_NORM, POLY_RELU, RAF_IN_BERTS, Claim

@@ -20,7 +20,7 @@ BERT, GPT, MIXTURE = "BERT", "decoder", "mixture of experts"  # the values of `k
 # The manual's term for each value of `start` in tests.csv.
 INITIALISATIONS = {"plain": "default init", "quiet": "zero-init", "local": "local-attention init"}
 BOOKS, LIBRARY, MIXED_TEXT = "twenty books", "387 books", "books and Wikipedia"
-SIZE_STUDIES = ("raft-sizes", "polycom-sizes")  # their models differ only in size
+SIZE_STUDIES = ("raft-sizes", "polycom-sizes")  # each trains one architecture at several widths
 
 
 class Setup(NamedTuple):
