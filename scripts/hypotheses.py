@@ -35,7 +35,7 @@ class TwoBudgets(NamedTuple):
         return in_tokens(list(gains), list(budget_gains), self.ratio, finding.difference)
 
 
-PREREGISTERED = TwoBudgets("AdamW, untuned, 2 tokens per parameter", STUDY, MODEL, f"{MODEL}-shorter", MODEL, 1.5)
+PREREGISTERED = TwoBudgets("AdamW, 2 tokens per parameter", STUDY, MODEL, f"{MODEL}-shorter", MODEL, 1.5)
 TUNED = [
     TwoBudgets(f"{title}, {n} tokens per parameter", "polynorm-tuned", f"{kind}-{n}", f"{kind}-15", f"{kind}-60", 4)
     for kind, title in (("adamw", "AdamW"), ("muon", "Muon"))
