@@ -28,8 +28,6 @@ $(TOOLS): $(INSTALLED)
 	$(INSTALL) -e '.[dev]'
 	@touch $@
 
-# The default cache may hold a built-in corpus generated from other package versions, which would change the results.
-reproduce: export ACTBENCH_CACHE ?= $(CURDIR)/$(VENV)/cache
 reproduce: $(INSTALLED)  ## Reproduce the README's results on RAF, PolyNorm and PolyReLU in very small models; report in runs/reproduce/
 	$(BIN)/actbench study run recipes/studies/findings.yaml --jobs 0
 
@@ -63,5 +61,7 @@ lint: $(TOOLS)  ## Check style and types
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-clean:  ## Remove the virtual environment and caches, but keep the runs
-	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build site *.egg-info
+# .venv/cache may hold the only copy of a built-in corpus that an earlier release extracted.
+clean:  ## Remove the installed packages and the tools' caches, but keep the runs and their corpora
+	rm -rf $(filter-out $(VENV)/cache,$(wildcard $(VENV)/*)) $(INSTALLED) $(TOOLS)
+	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis build site *.egg-info

@@ -3,9 +3,9 @@
     python benchmarks/repeats.py runs
     python scripts/collect.py runs docs/results/record/repeats-runs.csv
 
-This script trains the long runs of `try` on a quarter of the built-in corpus. They then train for 3.2 epochs, as the
-longest setting of `try` does on the whole corpus. The tokenizer, validation documents and seeds are the same as in the
-study transfer-lasting, which trains for 0.8 epochs.
+This script trains the long runs of `try` on a quarter of the built-in corpus. The tokenizer, validation documents and
+seeds are the same as in the study transfer-lasting. The recorded runs trained for 3.2 epochs of Python's documentation,
+against 0.8 epochs in that study.
 
 Stated before the runs: repeating the data is harmful if it changes the loss difference between RAF and GELU, or between
 PolyNorm and GELU. Each change is tested with runs paired by seed, and corrected for these two comparisons. RAF and
@@ -23,7 +23,7 @@ from actbench.study import open_study, run_study
 from actbench.study.launchers.local import LocalLauncher
 
 RECIPE = "femto/gpt-lasting"
-BLOCK = 1024  # tokens; every fourth block is kept, because the corpus is sorted by package
+BLOCK = 1024  # tokens; every fourth block is kept, because the corpus is sorted by year
 AXES = {"seed": [600, 601, 602, 603, 604, 605], "model.activation.name": ["gelu", "raf", "poly_norm"]}
 
 

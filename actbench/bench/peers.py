@@ -209,7 +209,7 @@ def write_corpus(path: Path, size: int) -> int:
     Every hundredth word is replaced by a random one, with a fixed seed.
     """
     letters, words, written = random.Random(0), 0, 0
-    documents = itertools.chain.from_iterable(builtin.cached_documents() for _ in itertools.count())
+    documents = itertools.cycle(builtin.documents())
     with path.open("w", encoding="utf-8") as file:
         for document in documents:
             text = document.split(" ")

@@ -85,17 +85,14 @@ def remove(
     Example: actbench data rm tokens/3f9a
     """
     from actbench.data import cache
-    from actbench.data.corpus import builtin
 
     folders = cache.folders()
     if unknown := [word for word in entry if not word or not any(name.startswith(word) for name in folders)]:
         raise BadInput(Problem("no such entry", word, hint=unknown_name_hint(word, [*folders])) for word in unknown)
     removed = [name for name in folders if name.startswith(tuple(entry))]
-    if builtin.ENTRY in removed and builtin.ENTRY not in entry and not builtin.can_be_rebuilt():
-        removed.remove(builtin.ENTRY)
-        log.info(
-            f"kept {builtin.ENTRY}: the installed packages now give a different corpus (to remove it, name it in full)"
-        )
+    for name in [name for name in removed if name.startswith("builtin/") and name not in entry]:
+        removed.remove(name)
+        log.info(f"kept {name}: an earlier release's corpus cannot be rebuilt (to remove it, name it in full)")
     freed = sum(cache.remove(folders[name]) for name in removed)
     if as_json:
         print_json({"removed": removed, "bytes": freed})

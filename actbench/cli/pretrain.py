@@ -39,7 +39,7 @@ def pretrain(
     if from_run is not None:
         check_start(from_run, runs, check_pretrained)
     from actbench.config import load_recipe
-    from actbench.training.plan import plan
+    from actbench.training.plan import plan, plan_resumed
     from actbench.training.runtime.footprint import check_model_fits
 
     changes = [*(overrides or []), *([] if seed is None else [f"seed={seed}"])]
@@ -49,7 +49,7 @@ def pretrain(
         from actbench.training.warm_start import find_start, warm_start_recipe
 
         loaded = warm_start_recipe(recipe, changes, find_start(from_run, runs))
-    planned = plan(loaded, runs)
+    planned = plan_resumed(loaded, runs) if resume else plan(loaded, runs)
     if dry_run:
         check_model_fits(planned.recipe, planned.hardware, planned.model["parameters"])
         facts = {"run": planned.folder.name, "folder": str(planned.folder), **planned.facts()}

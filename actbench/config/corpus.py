@@ -17,7 +17,7 @@ def _listed(files: object) -> object:
 
 
 class BuiltinCorpus(Section):
-    """English prose read at run time from Python's own documentation and the dependencies' docstrings."""
+    """12 MB of State of the Union messages, installed with actbench: the same text on every machine."""
 
     source: Literal["builtin"]
 

@@ -7,7 +7,6 @@ from typing import Any, cast
 
 from actbench.config.corpus import Corpus, HubCorpus, MixtureCorpus
 from actbench.data import cache
-from actbench.data.corpus.builtin import how_to_restore
 from actbench.data.corpus.split_names import validation_files
 from actbench.data.facts import TokenFacts
 from actbench.data.tokens.contamination import share_in_training
@@ -16,6 +15,7 @@ from actbench.data.tokens.token_files import Packed
 from actbench.data.tokens.tokenizer import load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER
+from actbench.legacy.builtin_corpus import builtin_corpus_of
 from actbench.messages import muted
 from actbench.store import Run
 from actbench.store.lineage import lineage
@@ -51,17 +51,16 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
     settings = recipe.tokenizer
     if settings.file is not None:  # the original file may have been moved or removed
         settings = settings.model_copy(update={"file": str(run.file(TOKENIZER))})
-    data = prepare(recipe.corpus, settings, recipe.validation.fraction)
-    for corpus, document_characters in _earlier_readings(recipe.corpus):
-        if data.hash != tokens_hash(run):
-            with muted():
-                data = prepare(corpus, settings, recipe.validation.fraction, document_characters=document_characters)
+    fraction = recipe.validation.fraction
+    with builtin_corpus_of(first):
+        data = prepare(recipe.corpus, settings, fraction)
+        for corpus, document_characters in _earlier_readings(recipe.corpus):
+            if data.hash != tokens_hash(run):
+                with muted():
+                    data = prepare(corpus, settings, fraction, document_characters=document_characters)
     if data.hash != tokens_hash(run):
         changed = "has changed since it was trained, or is now read or split differently"
-        hint = "give a corpus with --corpus"
-        if recipe.corpus.source == "builtin":
-            hint += f"; {how_to_restore(run)}"
-        raise BadInput(Problem(f"the corpus of {run.id} {changed}", hint=hint))
+        raise BadInput(Problem(f"the corpus of {run.id} {changed}", hint="give a corpus with --corpus"))
     return data
 
 
@@ -105,11 +104,11 @@ def texts_of(run: Run) -> set[str]:
 
 
 def training_texts(sources: Iterable[Mapping[str, Any]]) -> set[str]:
-    """Returns identifiers of the sources' training data: a file's hash, a dataset's ID, or the built-in corpus."""
+    """Returns identifiers of the sources' training data: the hash of a text, or the ID of a dataset."""
     texts = set()
     for source in sources:
         if "files" not in source:
-            texts.add(f"{source.get('source')} {source.get('dataset')}")
+            texts.add(f"{source.get('source')} {source.get('dataset') or source.get('sha256')}")
             continue
         held_out = held_out_files(source)
         texts |= {file["sha256"] for number, file in enumerate(source["files"]) if number not in held_out}

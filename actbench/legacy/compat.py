@@ -4,7 +4,6 @@ training/identity.py defines the name of a new run. An equivalent stored run may
 
 - Its name hashes the whole file of a custom activation, or too little of that file.
 - It used another checkpoint interval. The name hashes `checkpoint.every_steps`, which does not affect results.
-- It was trained on a built-in corpus that was generated from other package versions.
 - It is a fine-tuning run whose name hashes settings that have no effect, or which did not clip its gradients.
 
 Conversely, a stored run may have the same name but not be equivalent: it stores different code, or it was trained with
@@ -19,10 +18,9 @@ import glob
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from actbench.activations import source_file
 from actbench.activations.custom.source_hash import definition_hash
@@ -46,33 +44,15 @@ if TYPE_CHECKING:
 def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> Path:
     """Returns the folder of the recipe's run on these tokens.
 
-    The built-in corpus depends on the packages that were installed when a machine first used it. If there is no exact
-    match, a finished run that differs only in its version of that corpus is therefore accepted. Raises BadInput if the
-    stored run has a matching name but was trained with a different activation function.
+    Raises BadInput if the stored run has a matching name but was trained with a different activation function.
     """
     names = candidate_names(recipe, runs, tokens, set_facts)
     wrong = with_wrong_mixture_weights(runs, names, tokens)
     folder = run_folder(runs, [name for name in names if name not in wrong])
-    if not folder.exists():
-        for run in on_other_texts(recipe, runs, tokens, set_facts):
-            if run.status == "finished":
-                folder = run.folder
-                break
     has_custom_code = not all(is_built_in(spec.name) for spec in placement(recipe.model).values())
     if has_custom_code and (folder / "run.json").exists():
         check_same_function(Run(folder), recipe)
     return folder
-
-
-def on_other_texts(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> Iterator[Run]:
-    """Yields the recipe's stored runs, finished or not, on a built-in corpus from other package versions."""
-    if recipe.corpus.source != "builtin" or recipe.tokenizer.file:
-        return
-    data_hashes = {stored.data_hash for stored in _hashed_by_runs(runs, name_prefix(recipe))}
-    for data_hash in sorted(data_hashes - {tokens.hash}):
-        for name in candidate_names(recipe, runs, replace(tokens, hash=data_hash), set_facts):
-            if (runs / name / "run.json").exists():
-                yield Run(runs / name)
 
 
 def run_folder(runs: Path, names: Sequence[str]) -> Path:
@@ -118,7 +98,7 @@ def candidate_names(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Ma
     names = _names_by_stored_code(recipe, runs, tokens, set_facts)
     if any((runs / name).exists() for name in names):
         return names
-    intervals = {stored.every_steps for stored in _hashed_by_runs(runs, name_prefix(recipe))}
+    intervals = _checkpoint_intervals(runs, name_prefix(recipe))
     for every_steps in sorted(intervals - {recipe.checkpoint.every_steps}):
         as_stored = recipe.model_copy(update={"checkpoint": CheckpointSection(every_steps=every_steps)})
         for name in _names_by_stored_code(as_stored, runs, tokens, set_facts):
@@ -226,26 +206,18 @@ def _prefix(name: str) -> str:
     return name.rpartition("-")[0]
 
 
-class _Hashed(NamedTuple):
-    """Values that are hashed into a run's name, although runs that differ in them can be equivalent."""
-
-    data_hash: str
-    every_steps: int  # between checkpoints
-
-
-def _hashed_by_runs(runs: Path, prefix: str) -> list[_Hashed]:
-    found = []
+def _checkpoint_intervals(runs: Path, prefix: str) -> set[int]:
+    intervals = set()
     for name in runs_with_prefix(runs, prefix):
         with suppress(BadInput, KeyError, ValueError):  # not started, corrupted, or from another version
-            found.append(_hashed_by(runs, name))
-    return found
+            intervals.add(_checkpoint_interval(runs, name))
+    return intervals
 
 
-@cache  # called for every run of a study; a run's name determines both values
-def _hashed_by(runs: Path, name: str) -> _Hashed:
-    info = Run(runs / name).info
-    saving = CheckpointSection.model_validate(info["recipe"].get("checkpoint", {}))
-    return _Hashed(str(info["data"]["hash"]), saving.every_steps)
+@cache  # called for every run of a study; a run's name determines the value
+def _checkpoint_interval(runs: Path, name: str) -> int:
+    section = Run(runs / name).info["recipe"].get("checkpoint", {})
+    return CheckpointSection.model_validate(section).every_steps
 
 
 def finetuning_folder(runs: Path, name_without: Callable[[Collection[str]], str], unused: Collection[str]) -> Path:

@@ -94,7 +94,7 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
             "least 100 M parameters and were trained on billions of tokens."
         )
     if any(map(_has_builtin_text, recipes)):
-        yield "The built-in corpus is a small collection of software documentation, not a general pre-training corpus."
+        yield "The built-in corpus is small and of one genre, not a general pre-training corpus."
     timed = {recipe.name for recipe in recipes if recipe.budget.minutes}
     if timed:
         yield (

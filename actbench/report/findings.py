@@ -177,7 +177,7 @@ def _imported(run: Run) -> str:
 def corpus_in_words(corpus: Corpus) -> str:
     """Describes a corpus for use in a sentence, as in "the data set wikitext"."""
     if corpus.source == "builtin":
-        return "the built-in corpus, English prose from the documentation of Python and its libraries"
+        return "the built-in corpus"
     if corpus.source == "hub":
         return f"the data set {corpus.dataset}"
     if corpus.source == "recall":

@@ -24,7 +24,7 @@ from actbench.config.placement import activation_in_label, as_label, short_name
 from actbench.config.sizes import size_independent_key
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, rewriting_problems
-from actbench.legacy.compat import candidate_names, folder_of, listing_once, run_folder
+from actbench.legacy.compat import folder_of, listing_once
 from actbench.messages import Once, filtered, log
 from actbench.store import Run
 from actbench.store.index import flat
@@ -59,9 +59,6 @@ MAX_EXTENSIONS = 6  # learning rates added to a grid; with steps of 2x, they rea
 class Graph:
     """A study's runs in the folder `runs`. A run shared by several experiments appears once.
 
-    The built-in corpus depends on the installed package versions. A finished run on another version of that corpus is
-    reused in place of a planned run, unless the hash of the planned tokens is in `required_texts`. See pairing.py.
-
     `shared_code` holds the keys of the code that a local launcher compiles once for several runs. It depends only on
     the study file, and not on which runs are finished, so a resumed study has the same rounding as an uninterrupted
     one.
@@ -70,7 +67,6 @@ class Graph:
     study: Study
     nodes: tuple[Node, ...]
     runs: Path
-    required_texts: frozenset[str] = frozenset()
     shared_code: frozenset[str] = frozenset()
     added: Mapping[str, str] = field(default_factory=dict)  # for `added`, `file` and `snapshot`, see LoadedStudy
     file: Path | None = None
@@ -185,11 +181,7 @@ class Graph:
         """
         if isinstance(plan, ImportPlan):
             return plan
-        if recipe.corpus.source == "builtin" and plan.tokens.hash in self.required_texts:
-            folder = run_folder(self.runs, candidate_names(recipe, self.runs, plan.tokens, plan.set_facts))
-        else:
-            folder = folder_of(recipe, self.runs, plan.tokens, plan.set_facts)
-        return replace(plan, recipe=recipe, folder=folder)
+        return replace(plan, recipe=recipe, folder=folder_of(recipe, self.runs, plan.tokens, plan.set_facts))
 
     def _with_lr(self, plan: Plan | ImportPlan, lr: float) -> Plan | ImportPlan:
         optimizer = plan.recipe.optimizer.model_copy(update={"lr": lr})

@@ -1,68 +1,26 @@
 """Ensures that the runs which a study still has to train can be paired with its finished runs.
 
-The runs of a pair must share their corpus, device and precision (`analysis.cohorts.setup`). The recipe alone does not
-guarantee that: the built-in corpus depends on the installed packages, and `auto` depends on the machine.
+The runs of a pair must share their device and precision. The recipe alone does not guarantee that, because `auto`
+depends on the machine.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import combinations
-from typing import Any
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.labels import activation_label
 from actbench.analysis.verdicts import ENOUGH_PAIRS
 from actbench.config import Recipe
-from actbench.data.corpus.builtin import how_to_restore
 from actbench.errors import BadInput, Problem
-from actbench.legacy.compat import listing_once
 from actbench.messages import log
-from actbench.report.numbers import plural
 from actbench.store import Run
 from actbench.study.follow_ups import FollowUp
 from actbench.study.graph import Graph
-from actbench.study.node import ExtrapolatedNode, Node, TunedNode
-from actbench.study.selection import select
+from actbench.study.node import Node
 from actbench.study.tasks import Task
 from actbench.training.plan import Plan
-
-
-def on_one_text(graph: Graph, only: Collection[str] = ()) -> Graph:
-    """Returns the study replanned so that all runs use the same version of the built-in corpus.
-
-    Finished runs on another version are trained again if they would be compared with runs on this machine's version.
-    If all the runs that `only` selects are finished on the same other version, they are kept, so that a finished study
-    is recognised on any machine.
-    """
-    plans = [plan for plan in _plans(select(graph, only)) if plan.recipe.corpus.source == "builtin"]
-    required = set()
-    for corpus, corpus_plans in grouped(plans, lambda plan: plan.tokens.hash).items():
-        runs = [Run(plan.folder) for plan in corpus_plans]
-        corpora = {run: run.info["data"]["hash"] if run.is_finished else corpus for run in runs}
-        if len(set(corpora.values())) > 1:
-            required.add(corpus)
-            others = [run for run in runs if corpora[run] != corpus]
-            problem = f"{plural(len(others), 'finished run')}, such as {others[0].id}, had another built-in corpus"
-            log.warning(f"{problem}: training again, since a pair needs the same corpus ({how_to_restore(others[0])})")
-    return _requiring_corpora(graph, frozenset(required)) if required else graph
-
-
-@listing_once()
-def _requiring_corpora(graph: Graph, hashes: frozenset[str]) -> Graph:
-    graph = replace(graph, required_texts=graph.required_texts | hashes)
-    moved = {plan.folder: graph.replanned(plan, plan.recipe) for node in graph.nodes for plan in node.plans}
-
-    def with_moved_runs[AnyNode: Node](node: AnyNode) -> AnyNode:
-        changes: dict[str, Any] = {"plans": tuple(graph.replanned(plan, plan.recipe) for plan in node.plans)}
-        if isinstance(node, TunedNode):
-            tuning_runs = tuple(moved[folder].folder for folder in node.tuning_runs)
-            changes |= {"grid": replace(node.grid, tuning_runs=tuning_runs), "at_vertex": None}
-        if isinstance(node, ExtrapolatedNode):
-            changes |= {"smaller": tuple(map(with_moved_runs, node.smaller)), "has_lr": False}
-        return replace(node, **changes)
-
-    return replace(graph, nodes=tuple(map(with_moved_runs, graph.nodes))).extended()
 
 
 def check_device(graph: Graph) -> None:

@@ -31,7 +31,7 @@ from actbench.study.graph import Graph
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.location import Location, check_name_is_free
-from actbench.study.pairing import check_device, on_one_text
+from actbench.study.pairing import check_device
 from actbench.study.reading.changes import Changes
 from actbench.study.reading.snapshot import as_json_data, file_hash
 from actbench.study.record import StudyRecord, started_runs, write_record, write_report_of
@@ -104,7 +104,6 @@ def run_study(
     saved their state; calling again resumes.
     """
     check_name_is_free(graph.file, graph.folder, graph.study.record)
-    graph = on_one_text(graph, only)
     part, finished = select(graph, only, seeds), len(graph.finished())
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         check_device(part)

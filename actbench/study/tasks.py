@@ -104,10 +104,6 @@ def perform(task: Task, runs: Path) -> TaskResult:
 def _pretrain(
     recipe: Recipe, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None, shares_code: bool
 ) -> None:
-    if recipe.corpus.source == "builtin":
-        # If this run's folder does not exist, planning falls back to a run that was trained on another version of the
-        # built-in corpus. Creating the folder prevents that.
-        (runs / run_ids[0]).mkdir(parents=True, exist_ok=True)
     with muted():  # the study has already logged the messages from planning
         planned = plan_run(recipe, runs, shares_code)
     if planned.folder.name not in run_ids:

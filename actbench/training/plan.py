@@ -11,14 +11,14 @@ from typing import NotRequired, TypedDict, cast
 from actbench.activations.custom.sources import contents
 from actbench.config import Recipe
 from actbench.config.placement import POOLER, as_recorded, user_files
-from actbench.data.corpus.builtin import how_to_restore
 from actbench.data.facts import SetFacts
 from actbench.data.tokens.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.tokens.packing import TokenData, ValidationSet
 from actbench.errors import BadInput, Problem
 from actbench.legacy import compat
+from actbench.legacy.builtin_corpus import builtin_corpus_of, unfinished_on_extracted_corpus
 from actbench.legacy.positions import with_stored_positions
-from actbench.messages import log
+from actbench.messages import log, muted
 from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
@@ -170,6 +170,23 @@ def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
     return Plan(recipe, tokens, folder, model, hardware, stream, sequences.validation, sets, set_facts, code)
 
 
+def plan_resumed(recipe: Recipe, runs: Path) -> Plan:
+    """Like `plan`, but also finds the recipe's unfinished run on the built-in corpus of an earlier release."""
+    planned = plan(recipe, runs)
+    if planned.folder.exists():
+        return planned
+    for run in unfinished_on_extracted_corpus(runs, name_prefix(recipe)):
+        try:
+            with builtin_corpus_of(run), muted():
+                earlier = plan(recipe, runs)
+        except BadInput as error:
+            log.warning(f"cannot resume {run.id}: {error}")
+            continue
+        if earlier.folder.name == run.id:
+            return earlier
+    return planned
+
+
 def model_size(recipe: Recipe, vocab_size: int) -> ModelSize:
     """Returns the parameters and FLOPs of the recipe's model, as a run records them."""
     flops = size(recipe.model, vocab_size, recipe.batch.length)["flops_per_token"]  # at the training sequence length
@@ -202,12 +219,6 @@ def _find_folder(
     names = compat.candidate_names(recipe, runs, tokens, set_facts)
     for name in sorted(compat.with_wrong_mixture_weights(runs, names, tokens)):
         log.warning(f"{name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
-    if folder.name not in names:
-        log.info(f"{folder.name} is this run on the built-in corpus of other package versions")
-    elif not folder.exists():
-        for unfinished in compat.on_other_texts(recipe, runs, tokens, set_facts):
-            message = f"{unfinished.id} was started on another built-in corpus, so training restarts from scratch"
-            log.warning(f"{message} ({how_to_restore(unfinished)})")
     return folder
 
 

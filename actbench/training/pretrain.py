@@ -21,6 +21,7 @@ from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, Diverged, Leaked, Problem, stderr_can_redraw
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import accuracy, likelihood
+from actbench.legacy.builtin_corpus import builtin_corpus_of
 from actbench.messages import log, muted
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
@@ -68,7 +69,7 @@ def pretrain(planned: Plan, *, resume: bool) -> Run:
         raise BadInput(Problem(f"the activation's code was edited after {folder.name} was planned", hint="start again"))
     check_model_fits(planned.recipe, hardware, planned.model["parameters"])
     if hardware.processes > 1 and not is_worker:
-        spawn(hardware, partial(_pretrain_in_worker, planned.recipe, folder.parent, hardware.precision, resume))
+        spawn(hardware, partial(_pretrain_in_worker, planned.recipe, folder, hardware.precision, resume))
         return Run(folder)
     planned = _as_started(planned)
     with connected(planned.recipe, planned.hardware) as (fabric, world), hardware.algorithms(), ExitStack() as lock:
@@ -88,9 +89,9 @@ def _as_started(planned: Plan) -> Plan:
     return replace(planned, hardware=hardware)
 
 
-def _pretrain_in_worker(recipe: Recipe, runs: Path, precision: str, resume: bool) -> None:
-    with muted():
-        planned = plan(recipe, runs)
+def _pretrain_in_worker(recipe: Recipe, folder: Path, precision: str, resume: bool) -> None:
+    with builtin_corpus_of(Run(folder)), muted():
+        planned = plan(recipe, folder.parent)
     pretrain(replace(planned, hardware=replace(planned.hardware, precision=precision)), resume=resume)
 
 

@@ -28,7 +28,7 @@ from actbench.trial.results.result import Result
 from actbench.trial.timing import Machine, runs_of_setting, seconds_of_setting
 
 CPU_RUNGS = 2  # the larger models would take weeks on a CPU
-MAX_EPOCHS = 2.5  # rung 2 trains for two epochs of the built-in corpus
+MAX_EPOCHS = 2.5  # rung 2 trains for 1.4 epochs of the built-in corpus
 OWN_CORPUS = "--set 'corpus={source: files, files: [texts/*.txt]}'"
 
 

@@ -26,7 +26,7 @@ from actbench.study.graph import Graph, open_study
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.launchers.pool import idle
 from actbench.study.node import Node
-from actbench.study.pairing import check_device, on_one_text
+from actbench.study.pairing import check_device
 from actbench.study.run import STOPPED, Outcome, run_study
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.training.plan import Plan
@@ -146,7 +146,7 @@ def plan_trial(trial: Trial, machine: Machine) -> tuple[Trial, Path]:
 
 
 def _train(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
-    graph = on_one_text(open_study(file, machine.runs))
+    graph = open_study(file, machine.runs)
     check_finished_runs(graph)
     if trial.mode.tunes_lr:
         time = duration(seconds_left(trial, graph, machine))
@@ -165,7 +165,7 @@ def _summary(trial: Trial, graph: Graph, outcome: Outcome) -> TrialSummary:
 
 def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
     """Trains the default trial. The report is written once at the end, and covers only the runs that were needed."""
-    study = on_one_text(open_study(file, machine.runs))
+    study = open_study(file, machine.runs)
     check_finished_runs(study)
     if machine.is_local:
         check_device(study)
@@ -226,7 +226,7 @@ def _train_rung(trial: Trial, machine: Machine, on_progress: OnProgress | None) 
     folder = machine.runs / trial.name
     if len(trial.settings) >= stored_rungs(trial, machine.runs):
         return _train(trial, write_study(trial, folder), machine, on_progress).with_figure(folder)
-    graph = on_one_text(unsaved_study(trial, machine.runs))
+    graph = unsaved_study(trial, machine.runs)
     check_finished_runs(graph)
     _train_nodes(trial, machine, on_progress, graph, graph.nodes)
     outcome = Outcome(folder / "report.html", len(graph.finished()), graph.failed())

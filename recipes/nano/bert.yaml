@@ -16,7 +16,7 @@ model:
   activation: {name: gelu}     # in every layer; activation_overrides changes single layers, or the pooler's tanh
 
 corpus:
-  source: builtin              # Python's own documentation and the dependencies' docstrings: no download
+  source: builtin              # State of the Union messages, installed with actbench: no download
 
 tokenizer:
   kind: wordpiece

@@ -52,7 +52,7 @@ def _small(monkeypatch, tmp_path):
     monkeypatch.setattr(training_step, "choose", lambda _: Hardware("cpu", "fp32", compiled=False, threads=1))
     monkeypatch.setattr(torch, "compile", lambda model, **_: model)
     documents = [f"{n} small rivers flow under the old stone house. " * 20 for n in range(100)]
-    monkeypatch.setattr(builtin, "cached_documents", lambda: documents)
+    monkeypatch.setattr(builtin, "documents", lambda: documents)
     for module in (harness, growth):
         monkeypatch.setattr(module, "run_in_process", run_here)
 

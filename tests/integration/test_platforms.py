@@ -38,17 +38,10 @@ def test_make_passes_over_a_python_that_the_pinned_torch_lacks(tmp_path):
     assert "python3.14 -m venv" in make("--dry-run", "reproduce").stdout
 
 
-def test_make_reproduce_has_a_cache_of_its_own_unless_the_user_names_one(tmp_path):
-    """The usual one may hold the built-in text of other libraries."""
+def test_make_clean_removes_the_packages_but_not_the_corpus_of_an_earlier_release(tmp_path):
     shutil.copy(ROOT / "Makefile", tmp_path)
-    command = tmp_path / ".venv" / "bin" / "actbench"
-    command.parent.mkdir(parents=True)
-    command.write_text('#!/bin/sh\necho "$ACTBENCH_CACHE"\n')
-    command.chmod(0o755)
-
-    def cache(**variables):
-        make = [shutil.which("make"), "--silent", "--assume-old=.venv/.installed", "reproduce"]
-        return subprocess.check_output(make, cwd=tmp_path, env=variables, text=True).strip()
-
-    assert cache() == str(tmp_path / ".venv" / "cache")
-    assert cache(ACTBENCH_CACHE="/scratch") == "/scratch"
+    for name in ("bin/python", ".installed", "cache/builtin/text/documents.jsonl"):
+        (tmp_path / ".venv" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / ".venv" / name).touch()
+    subprocess.run(["make", "--silent", "clean"], cwd=tmp_path, check=True)
+    assert [path.name for path in (tmp_path / ".venv").rglob("*") if path.is_file()] == ["documents.jsonl"]

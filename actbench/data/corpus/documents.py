@@ -19,13 +19,14 @@ from actbench.data.corpus import builtin
 from actbench.data.corpus.eos import split_blocks, split_text
 from actbench.data.corpus.line_rows import as_lines, blank_line
 from actbench.data.corpus.listing import TOKEN_IDS, expand, file_kind, file_sha256, without_copies
-from actbench.data.corpus.source import Document, Source, numbered, row_text
+from actbench.data.corpus.source import Document, Source, row_text
 from actbench.data.corpus.split_names import joined_files, spare_test_files, validation_files
 from actbench.data.file_formats import JSON, TEXT, begins_as_strings, json_rows, read_rows
 from actbench.data.hub import hub_source
 from actbench.data.tokens.token_files import all_or_no_token_files
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.files import open_bytes, open_text
+from actbench.legacy.builtin_corpus import extracted_source
 from actbench.messages import log
 
 BLOCK = 1 << 20  # characters that are read at a time
@@ -57,8 +58,7 @@ def open_source(corpus: SingleSourceCorpus, eos_strings: Sequence[str] = ()) -> 
         )
     if isinstance(corpus, HubCorpus):
         return hub_source(corpus, eos_strings)
-    facts = {"source": "builtin", "versions": builtin.frozen_text().facts["versions"]}
-    return Source("the builtin corpus", facts, facts, numbered(lambda: builtin.cached_documents()))
+    return extracted_source() or builtin.source()
 
 
 def under_key(key: str) -> AbstractContextManager[None]:

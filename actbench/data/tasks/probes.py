@@ -17,7 +17,7 @@ import numpy as np
 
 from actbench.config.corpus import MixtureCorpus
 from actbench.config.schema import Recipe
-from actbench.data.corpus.builtin import cached_documents
+from actbench.data.corpus import builtin
 from actbench.data.corpus.split import split_hash
 from actbench.data.keys import keyed_generator
 from actbench.data.tasks.base import Example, Task, TaskData, digest
@@ -74,7 +74,7 @@ def probes_for(recipe: Recipe) -> dict[str, TaskData]:
 def built_in_probes(fraction: float) -> dict[str, TaskData]:
     """Returns the tasks, generated from built-in documents that a run with this validation fraction holds out."""
     share = min(fraction, BUILT_IN_FRACTION)
-    return build_probes(text for text in cached_documents() if split_hash(text) < share)
+    return build_probes(text for text in builtin.documents() if split_hash(text) < share)
 
 
 def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:

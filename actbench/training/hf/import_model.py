@@ -73,7 +73,7 @@ OF_CHECKPOINT = ("model", "corpus", "tokenizer", "batch", "budget")
 OF_TRAINING = ("optimizer", "schedule", "validation", "checkpoint")
 
 # The effect of a swap on the logits is measured on a sample of Python's language reference.
-DOCUMENTS = 40
+DOCUMENTS = 4
 SEQUENCES = 4
 LENGTH = 128
 
