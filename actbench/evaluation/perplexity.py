@@ -12,8 +12,8 @@ from typing import NamedTuple
 import numpy as np
 import torch
 
-from actbench.data.tokens.batches import Batch, CausalSequences, fixed_batches
-from actbench.data.tokens.information_loss import MAX_UNKNOWN, lost_parts, unknown_share
+from actbench.data.tokens.batches import Batch, MaskedSequences, TextSequences, fixed_batches
+from actbench.data.tokens.information_loss import check_unknown, lost_parts, unknown_share
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import TOKENIZER, check_pretrained, has_untrained_head
@@ -24,7 +24,7 @@ from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
 
 BATCH_SIZE = 32
-FEW_SEQUENCES = 20  # with fewer sequences, the unscored remainder may be more than 5% of the corpus
+FEW_SEQUENCES = 20  # with fewer sequences, a GPT's last partial sequence may be more than 5% of the corpus
 MAX_BYTES_PER_TOKEN = 100  # a generous bound, which leaves room for the other fields of a JSON file
 PROGRESS_EVERY_S = 10.0
 
@@ -150,8 +150,10 @@ def plan_perplexity(
 
 
 def _scores_remainder(text: Text) -> bool:
-    """Whether to score the tokens after the last full sequence too. This is done only for a GPT on short files."""
-    if not text.files or text.parent.recipe.model.family != "gpt":
+    """Whether to score the tokens after the last full sequence too: always for a BERT, and for a GPT on short files."""
+    if text.parent.recipe.model.family == "bert":
+        return True
+    if not text.files:
         return False
     assert text.length is not None
     if text.file_bytes > FEW_SEQUENCES * text.length * MAX_BYTES_PER_TOKEN:  # saves tokenising it while planning
@@ -159,12 +161,17 @@ def _scores_remainder(text: Text) -> bool:
     return text.n_tokens <= FEW_SEQUENCES * text.length
 
 
-def _remainder(sequences: CausalSequences) -> Iterator[Batch]:
+def _remainder(sequences: TextSequences) -> Iterator[Batch]:
     """Yields the tokens after the last full sequence as one shorter sequence, if there are any."""
-    start = len(sequences) * sequences.length
-    n_targets = len(sequences.tokens) - start - 1
-    if n_targets:
-        yield from fixed_batches(replace(sequences, length=n_targets, offsets=np.array([start])), 1)
+    starts = sequences.starts
+    if not isinstance(starts, range):  # a mixture's sample consists of full sequences
+        return
+    start = len(starts) * starts.step
+    n_tokens = len(sequences.tokens) - start
+    # A BERT adds [CLS] and [SEP]. A GPT's last token is only a target.
+    length = n_tokens + 2 if isinstance(sequences, MaskedSequences) else n_tokens - 1
+    if n_tokens > 0 and length > 0:
+        yield from fixed_batches(replace(sequences, length=length, offsets=np.array([start])), 1)
 
 
 def _measure(text: Text, model: Bert | Gpt) -> Result:
@@ -182,13 +189,7 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
     sequences, tokens = text.sequences()
     tokenizer = load_tokenizer_once(text.parent.file(TOKENIZER))
     unknown = unknown_share(tokenizer, tokens.ids, tokens.n_bytes)
-    if text.files and unknown > MAX_UNKNOWN:
-        message = f"{unknown:.0%} is unknown to the tokenizer of {text.parent.id}, so a perplexity would mean nothing"
-        raise BadInput(Problem(message, text.name, hint="use a model whose tokenizer knows this language"))
-    scores_remainder = _scores_remainder(text)
-    if len(sequences) < FEW_SEQUENCES and not scores_remainder:
-        rest = f"the rest of its {len(tokens.ids):,} tokens is not scored"
-        log.warning(f"{text.name} fills {len(sequences)} of the model's sequences; {rest}")
+    check_unknown(unknown, f"tokens of {text.name}")
 
     def batches() -> Iterator[Batch]:
         last = time.monotonic()
@@ -197,10 +198,12 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
                 last = time.monotonic()
                 log.info(f"{text.parent.id}: {number * BATCH_SIZE / len(sequences):.0%} of the corpus is scored")
             yield batch
-        if scores_remainder and isinstance(sequences, CausalSequences):
+        if _scores_remainder(text):
             yield from _remainder(sequences)
 
     scored_nats, scored_tokens = likelihood(model, batches())
+    if not scored_tokens:
+        raise BadInput(Problem(f"too short to score in sequences of {text.length} tokens", text.name))
     loss = scored_nats / scored_tokens
     if not math.isfinite(loss):
         raise RunFailed(f"{text.parent.id}: the loss is not finite")

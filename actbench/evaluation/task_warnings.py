@@ -6,22 +6,22 @@ from collections.abc import Mapping, Sequence
 from actbench.config import FinetuneSettings
 from actbench.data.tasks.base import AnyExample
 from actbench.data.tasks.encoding import EncodedExamples, Windows
-from actbench.data.tokens.information_loss import removed_marks, warn_of_marks
+from actbench.data.tokens.information_loss import check_unknown, removed_marks, unknown_share, warn_of_marks
 from actbench.evaluation.load import TOKENIZER
-from actbench.evaluation.text import check_unknown, load_tokenizer_once
+from actbench.evaluation.text import load_tokenizer_once
 from actbench.messages import log
 from actbench.store import Run
 from actbench.store.schema import MANY_CUT
 
 
 def warn_of_texts(name: str, run: Run, examples: Sequence[AnyExample], encoded: EncodedExamples) -> None:
-    """Warns if the run's tokenizer loses parts of the examples. Raises BadInput if most tokens are unknown to it."""
-    check_unknown(encoded.tokens, name, run)
+    """Warns if the run's tokenizer loses parts of the examples. Raises BadInput if too much is unknown to it."""
+    tokenizer = load_tokenizer_once(run.file(TOKENIZER))
+    check_unknown(unknown_share(tokenizer, encoded.tokens), f"tokens of {name}")
     texts: set[str] = set()  # many questions share a context
     for example in examples:
         texts.update(example.texts)
-    marks = removed_marks(load_tokenizer_once(run.file(TOKENIZER)), sorted(texts))
-    warn_of_marks(marks, name, "a cased model keeps them")
+    warn_of_marks(removed_marks(tokenizer, sorted(texts)), name, "a cased model keeps them")
 
 
 def report_cuts(name: str, run: Run, settings: FinetuneSettings, sets: Mapping[str, EncodedExamples]) -> None:

@@ -12,9 +12,9 @@ from actbench.config.corpus import has_literal_end_of_text
 from actbench.data import cache
 from actbench.data.corpus.documents import files_source, has_line_rows, unix_lines
 from actbench.data.corpus.source import Source, unless_blank
-from actbench.data.tokens.batches import Sequences, cut, weighted_sample
+from actbench.data.tokens.batches import TextSequences, cut, weighted_sample
 from actbench.data.tokens.document_encoder import Encoder
-from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, may_lose_text, unknown_share
+from actbench.data.tokens.information_loss import may_lose_text
 from actbench.data.tokens.packing import TokenData
 from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
@@ -22,12 +22,11 @@ from actbench.data.tokens.tokenizer import eos_strings, load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
 from actbench.evaluation.training_data import share_in_files, tokens_of, trained_share, trainings
-from actbench.messages import log, muted
+from actbench.messages import muted
 from actbench.store import Run, identity_hash
 from actbench.store.run import HELD_OUT
 from actbench.store.schema import DataRecord
 
-MAX_UNKNOWN_OF_TASK = 0.5  # the largest fraction of a task's tokens that may be unknown to the tokenizer
 load_tokenizer_once = lru_cache(maxsize=1)(load)  # each of a model's fine-tuning runs checks for unknown tokens
 
 
@@ -110,20 +109,16 @@ class Text:
         """The number of tokens in the corpus. The first call tokenises it."""
         return len(self._tokens.ids)
 
-    def sequences(self) -> tuple[Sequences, Tokens]:
+    def sequences(self) -> tuple[TextSequences, Tokens]:
         """Returns the corpus split into sequences for the model's objective, and its tokens.
 
-        Raises BadInput if it is shorter than one sequence, or if the held-out documents changed since training.
+        Raises BadInput if the held-out documents changed since training.
         """
         recipe = recipe_of(self.parent)
         if self.length is not None:
             recipe = recipe.model_copy(update={"batch": recipe.batch.model_copy(update={"length": self.length})})
         tokens = self._tokens
         sequences = cut(recipe, self.parent.file(TOKENIZER), tokens.ids)
-        if len(sequences) == 0:
-            hint = "" if self.length is None else "actbench eval perplexity --length N reads shorter ones"
-            message = f"{self.name}: shorter than one sequence of {recipe.batch.length} tokens"
-            raise BadInput(Problem(message, hint=hint))
         return weighted_sample(sequences, tokens.mixture) if tokens.mixture else sequences, tokens
 
     def trained_share(self) -> float | None:
@@ -239,13 +234,3 @@ def lossy_identity(run: Run) -> dict[str, str]:
     """
     is_lossy = run.recipe.model.family == "gpt" and may_lose_text(load_tokenizer_once(run.file(TOKENIZER)))
     return {"bits_per_byte": "only of a whole text"} if is_lossy else {}
-
-
-def check_unknown(tokens: np.ndarray, name: str, run: Run) -> None:
-    """Raises BadInput if the run's tokenizer maps most of a task to [UNK]: a score would then measure the tokenizer."""
-    share = unknown_share(load_tokenizer_once(run.file(TOKENIZER)), tokens)
-    message = f"tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}"
-    if share > MAX_UNKNOWN_OF_TASK:
-        raise BadInput(Problem(message, hint="use a model whose tokenizer knows this language"))
-    if share > TOLERATED_UNKNOWN:
-        log.warning(message)

@@ -30,7 +30,8 @@ def test_its_recipe_finds_it_and_trains_nothing():
     assert Path("runs", NAME, "manifest.json").read_bytes() == manifest
 
 
-def test_its_weights_give_the_loss_that_they_gave_then():
+def test_its_weights_give_the_loss_that_they_gave_then(monkeypatch):
+    monkeypatch.setattr("actbench.evaluation.perplexity._remainder", lambda _: ())  # that release dropped it
     (result,) = json.loads(command("eval", "perplexity", NAME, "--json").stdout)["results"]
     assert result["loss"] == pytest.approx(LOSS, abs=1e-4)
 

@@ -192,7 +192,8 @@ def bert(tmp_path_factory, corpus_file):
 
 
 def learnable(path, labels=tuple(WORDS)):
-    rows = [(f"{word} {n}", label) for n in range(20) for word, label in zip(WORDS.values(), labels, strict=True)]
+    pairs = list(zip(WORDS.values(), labels, strict=True))
+    rows = [(f"the {word} the {n}", label) for n in range(20) for word, label in pairs]
     pandas.DataFrame(rows, columns=["Note", "Mood"]).to_csv(path, index=False)
     return path
 
@@ -212,10 +213,10 @@ def test_predictions_tests_and_exports_keep_the_labels(bert, tmp_path, labels):
     (test_run,) = (each for each in list_runs(runs) if each.measure == "transfer")
     assert _defect(test_run, "raf", "score") == "a run of raf was fine-tuned on 60% of the test examples"
 
-    texts = [f"{word} 3" for word in WORDS.values()]
+    texts = [f"the {word} the 3" for word in WORDS.values()]
     (tmp_path / "new.csv").write_text("\n".join(["note", *texts]))
     done = command("eval", "predictions", run.folder, "--data", tmp_path / "new.csv", "-o", tmp_path / "out")
-    assert "submission" not in done.stderr and "tokens of new.csv: 25.0% are unknown" in done.stderr
+    assert "submission" not in done.stderr and "tokens of new.csv: 16.7% are unknown" in done.stderr
     predicted = pandas.read_csv(tmp_path / "out" / f"{run.id}.csv")["prediction"].tolist()
     export_model(run, tmp_path / "model")
     pipeline = transformers.pipeline("text-classification", str(tmp_path / "model"), trust_remote_code=True)

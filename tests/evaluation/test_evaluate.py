@@ -61,6 +61,15 @@ def test_a_short_text_is_scored_to_its_last_token(decoder, tmp_path):
     assert run.summary["loss"] == pytest.approx(nats / (ids.shape[1] - 1), rel=1e-5)
 
 
+@pytest.mark.parametrize("n_tokens", [1, 20, 30, 50, 30 * 25 + 20])
+def test_a_bert_is_scored_on_its_last_partial_sequence(encoder, tmp_path, n_tokens):
+    (text := tmp_path / "text.txt").write_text("the " * n_tokens)
+    (run,) = evaluate([plan_perplexity(encoder, [str(text)], tmp_path, length=32)])
+    assert run.summary["text_tokens"] == n_tokens
+    n_full, rest = divmod(n_tokens, 30)  # [CLS] and [SEP] fill the other two positions
+    assert run.summary["scored_tokens"] == 4 * n_full + {0: 0, 1: 1, 20: 3}[rest], "15% of each sequence"
+
+
 def test_a_large_text_is_on_the_disk_and_not_in_memory(decoder, tmp_path):
     (text := tmp_path / "text.txt").write_text("An old river.\r\n" * 100_000, newline="")
     _, tokens = Text(decoder, (str(text),)).sequences()
@@ -75,13 +84,14 @@ def test_a_text_may_have_the_field_that_the_run_was_trained_on(decoder, tmp_path
         assert Text(run, (str(file),)).sequences()[1].n_words == words
 
 
-def test_what_cannot_be_measured_leaves_no_run_and_stops_no_other(decoder, tmp_path):
+def test_what_cannot_be_measured_leaves_no_run_and_stops_no_other(encoder, decoder, tmp_path):
     assert "not finished" in refusal(plan_perplexity, fake_runs.pretrain(tmp_path, finished=False), None, tmp_path)
-    (short := tmp_path / "short.txt").write_text("one stone")
-    evaluations = evaluate([plan_perplexity(decoder, text, tmp_path / "runs") for text in ([str(short)], None)])
+    (short := tmp_path / "short.txt").write_text("\N{ZERO WIDTH SPACE}", encoding="utf-8")  # no token
+    pairs = ((encoder, [str(short)]), (decoder, None))
+    evaluations = evaluate([plan_perplexity(run, text, tmp_path / "runs") for run, text in pairs])
     held_out = next(evaluations)
     assert held_out.summary["loss"] == pytest.approx(decoder.summary["validation_loss"], abs=0.1)
-    assert "shorter than one sequence" in refusal(next, evaluations) and list_runs(tmp_path / "runs") == [held_out]
+    assert "too short to score" in refusal(next, evaluations) and list_runs(tmp_path / "runs") == [held_out]
     assert "not a pre-training run" in refusal(plan_perplexity, held_out, None, tmp_path)
 
 

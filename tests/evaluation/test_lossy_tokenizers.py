@@ -48,7 +48,7 @@ def test_a_tokenizer_of_characters_gets_them_only_for_a_text_that_it_knows(corpu
         assert summary["unknown_share"] == pytest.approx(share, abs=0.01)
         assert (summary["bits_per_byte"] is None) == (summary["word_perplexity"] is None) == (share > 0)
     (path := tmp_path / "digits.txt").write_text("the 12345 " * 50)
-    assert "50% is unknown" in refusal(summary_of, plan_perplexity(run, [str(path)], tmp_path))
+    assert "% are unknown" in refusal(summary_of, plan_perplexity(run, [str(path)], tmp_path))
 
 
 def task(folder, name, answers):
@@ -59,8 +59,9 @@ def task(folder, name, answers):
 
 
 def test_zero_shot_refuses_unknown_answers_and_gives_no_bits_without_case(uncased, decoder, tmp_path):
-    counting, words = task(tmp_path, "counting", range(4)), task(tmp_path, "words", ["stone", "wind"])
+    counting = task(tmp_path, "counting", [f"{'the ' * 9}{n}" for n in range(4)])  # few tokens are unknown
+    words = task(tmp_path, "words", ["stone", "wind"])
     runs = tmp_path / "runs"
-    assert "is unknown to the model's tokenizer" in refusal(summary_of, *plan_zero_shot(uncased, counting, runs))
+    assert "answers of counting: 100.0% are unknown" in refusal(summary_of, *plan_zero_shot(uncased, counting, runs))
     assert "bits_per_byte" not in summary_of(*plan_zero_shot(uncased, words, runs))
     assert summary_of(*plan_zero_shot(decoder, counting, runs))["bits_per_byte"] > 1

@@ -104,9 +104,9 @@ def test_each_epoch_is_reported_until_the_run_no_longer_improves(encoder, tmp_pa
 
 
 def test_a_task_that_the_tokenizer_cannot_read_is_refused_before_training(encoder, tmp_path):
-    chinese = replace(toy_data(), evaluation={"dev": [Example(f"the 河{'流' * i}", None, i % 2) for i in range(8)]})
+    chinese = replace(toy_data(), evaluation={"dev": [Example(f"the the the 河{'流' * i}", None, i) for i in (0, 1)]})
     (plan,) = plans(encoder, tmp_path, seeds=1, data=chinese)
-    assert "60.0% are unknown to the tokenizer" in refusal(list, training.finetune([plan]))
+    assert "23.1% are unknown to the tokenizer" in refusal(list, training.finetune([plan]))
     assert not plan.run.folder.exists()
 
 
@@ -118,7 +118,7 @@ def test_unknown_tokens_are_warned_of_once_and_the_tokenizer_is_read_once(encode
     with sent_to(messages.append):
         list(training.finetune(plans(encoder, tmp_path, seeds=2, data=chinese)))
     assert sum("are unknown to the tokenizer" in message for message in messages) == 1
-    assert text.load_tokenizer_once.cache_info()[:2] == (1, 1), "a hit and a miss"
+    assert text.load_tokenizer_once.cache_info().misses == 1
 
 
 def test_activation_checkpointing_saves_memory_and_changes_no_bit(encoder, tmp_path):

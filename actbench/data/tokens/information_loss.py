@@ -19,8 +19,8 @@ from actbench.data.tokens.tokenizer import drops_characters, encoder_specials
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
 
-TOLERATED_UNKNOWN = 0.01  # a larger fraction of unknown tokens gives a warning
-MAX_UNKNOWN = 0.2  # above this fraction, the loss mostly measures how well the model predicts [UNK]
+MAX_UNKNOWN = 0.2  # with a larger fraction of unknown tokens, a loss or a score mostly measures the tokenizer
+TOLERATED_UNKNOWN = 0.01  # a smaller fraction of unknown tokens is usual, and is not reported
 NEGLIGIBLE = 0.001  # a smaller lost fraction is ignored. The accents of loan words in English stay below it
 
 _NOT_ASCII = re.compile(r"[^\x00-\x7f]")
@@ -118,11 +118,15 @@ def warn_of_marks(marks: RemovedMarks | None, subject: str, hint: str) -> None:
 def check_packed_text(facts: Mapping[str, Any], title: str) -> None:
     """Warns if tokenising a corpus lost information. Raises BadInput if either split has too many unknown tokens."""
     warn_of_marks(facts.get("removed_marks"), title, "a cased tokenizer keeps them")
-    shares = {title: facts.get("unknown", 0.0), f"held-out {title}": facts.get("unknown_held_out", 0.0)}
-    subject = max(shares, key=shares.__getitem__)
-    message = f"{shares[subject]:.1%} are unknown to the tokenizer"
     hint = "use another tokenizer.file; without one, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
-    if shares[subject] > MAX_UNKNOWN:
+    share, subject = max((facts.get("unknown", 0.0), title), (facts.get("unknown_held_out", 0.0), f"held-out {title}"))
+    check_unknown(share, subject, hint)
+
+
+def check_unknown(share: float, subject: str, hint: str = "use a model whose tokenizer knows this language") -> None:
+    """Raises BadInput if too much of `subject` is unknown to the tokenizer. Corpora and tasks have the same limit."""
+    message = f"{share:.1%} are unknown to the tokenizer"
+    if share > MAX_UNKNOWN:
         raise BadInput(Problem(message, subject, hint=hint))
-    if shares[subject] > TOLERATED_UNKNOWN:
-        log.warning(f"{subject}: {message} ({hint})")
+    if share > TOLERATED_UNKNOWN:
+        log.warning(f"{subject}: {message}")

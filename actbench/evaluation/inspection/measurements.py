@@ -90,6 +90,8 @@ def plan_analysis(
 
     def measure(model: Bert | Gpt) -> Result:
         available, _ = text.sequences()
+        if not len(available):
+            raise BadInput(Problem(f"shorter than one sequence of {length} tokens", text.name))
         count = min(sequences, len(available))
         log.info(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
         batches = fixed_batches(available, sequences_per_batch(parent.recipe, length), sequences)

@@ -15,7 +15,7 @@ from typing import Any, cast
 
 from actbench.data.corpus.eos import contains_eos
 from actbench.data.tasks.requests import BLIMP, MAIN_METRICS, RequestTask, load_blimp, load_requests, task_folder
-from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, lost_parts
+from actbench.data.tokens.information_loss import lost_parts
 from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.kinds import check_decoder
@@ -162,7 +162,7 @@ def _measure(
 
         kind = "harness"
         summary, facts = score_task(task, scorer)
-        _check_unknown_share(task.name, scorer)
+        scorer.check_unknown(task.name)
         files = {}
     else:
         kind = task.kind
@@ -186,13 +186,6 @@ def _measure(
     return Result({"task": task.name, **summary}, {"task": task_record, "data": data}, files)
 
 
-def _check_unknown_share(task: str, scorer: Scorer) -> None:
-    """Raises BadInput if the task has many unknown characters: answers that differ only in those would score alike."""
-    if scorer.unknown_share > TOLERATED_UNKNOWN:
-        message = f"{scorer.unknown_share:.1%} of the text is unknown to the model's tokenizer"
-        raise BadInput(Problem(message, task, hint="leave this task out, or use a model with a byte_bpe tokenizer"))
-
-
 def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
     """Returns the run's summary, and a line of JSON for each item."""
     requests = []
@@ -201,7 +194,7 @@ def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
         encoded = [scorer.encode(request.context, request.continuation) for request in item.requests]
         n_truncated_items += any(request.is_truncated(scorer.length) for request in encoded)
         requests += encoded
-    _check_unknown_share(task.name, scorer)
+    scorer.check_unknown(task.name)
     all_scores = iter(scorer.score(requests))
     scores = [list(islice(all_scores, len(item.requests))) for item in task.items]  # by item
     too_long = [request for request in requests if request.is_truncated(scorer.length)]

@@ -94,6 +94,7 @@ class ActbenchLM(TemplateLM):
         for texts, context, continuation in requests:
             request = Request(context, continuation)
             encoded.append(request)
+            self.scorer.answers.add(texts[1])
             if request.is_truncated(self.max_length):
                 self._truncated.add(texts)
         return self.scorer.score(encoded)

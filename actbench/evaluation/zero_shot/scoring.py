@@ -15,7 +15,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from actbench.data.corpus.eos import split_text
-from actbench.data.tokens.information_loss import unknown_share
+from actbench.data.tokens.information_loss import check_unknown, unknown_share
 from actbench.data.tokens.tokenizer import load, special_tokens
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.kinds import check_decoder
@@ -61,6 +61,7 @@ class Scorer:
         special = special_tokens(self.tokenizer)
         self._sample_tokens: list[int] = []  # about the first SAMPLE tokens of the texts encoded so far
         self._sample_bytes = 0  # the size in bytes of the text that those tokens encode
+        self.answers: set[str] = set()  # the continuations encoded so far
         self._run_id = run.id
         self._end = special.end
         self.eos_strings = () if special.end is None else eos_strings_of(run, literal_end)
@@ -81,6 +82,18 @@ class Scorer:
     def unknown_share(self) -> float:
         """The fraction of the texts encoded so far that is unknown to the tokenizer."""
         return unknown_share(self.tokenizer, np.array(self._sample_tokens), self._sample_bytes)
+
+    def check_unknown(self, task: str) -> None:
+        """Raises BadInput if too many of the tokens, or too many of the answers, are unknown to the tokenizer.
+
+        One unknown character makes a whole answer unknown, because answers that differ only there get the same score.
+        """
+        check_unknown(self.unknown_share, f"tokens of {task}")
+        n_unknown = 0
+        for answer in map(str.strip, self.answers):
+            tokens = self.tokenizer.encode(answer, add_special_tokens=False).ids
+            n_unknown += unknown_share(self.tokenizer, np.array(tokens), len(answer.encode())) > 0
+        check_unknown(n_unknown / max(1, len(self.answers)), f"answers of {task}")
 
     def _id(self, special_token: str | None) -> int:
         token_id = None if special_token is None else self.tokenizer.token_to_id(special_token)
@@ -106,6 +119,7 @@ class Scorer:
 
         The context's trailing spaces move to the continuation. Raises BadInput if the continuation gets no token.
         """
+        self.answers.add(continuation)
         stripped = context.rstrip()
         continuation = context[len(stripped) :] + continuation
         context = stripped
