@@ -14,7 +14,8 @@ def experiment(recipe="bert.yaml", activations=("gelu", "raf"), seeds=(0,), **mo
 
 def finetuning(folder, seeds=(0,), tasks=("sst2",), **settings):
     """A follow-up on a few made-up examples, which are written into `folder`."""
-    for task, head, row in (("SST-2", "sentence", "stone {}"), ("MRPC", "sentence1\tsentence2", "river {}\twind")):
+    layouts = (("SST-2", "sentence", "the old stone {}"), ("MRPC", "sentence1\tsentence2", "river {}\twind"))
+    for task, head, row in layouts:
         (folder / task).mkdir(exist_ok=True)
         for split, numbers in {"train": range(40), "dev": range(40, 48)}.items():
             rows = "".join(f"{row.format(n)}\t{n % 2}\n" for n in numbers)
