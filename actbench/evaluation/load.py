@@ -69,18 +69,21 @@ def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
     if run.recipe.model.family == "bert":
         tokenizer, _ = encoder_tokenizer(run.file(TOKENIZER))
         specials = dict(zip(("pad", "unk", "cls", "sep", "mask"), encoder_specials(tokenizer), strict=True))
-    elif run.kind == "finetune":
-        start, end, padding, _ = special_tokens(load_tokenizer(run.file(TOKENIZER)))
-        tokenizer = decoder_tokenizer(run.file(TOKENIZER))
-        specials = {name: token for name, token in (("bos", start), ("eos", end), ("pad", padding or end)) if token}
     else:
         tokenizer = load_tokenizer(run.file(TOKENIZER))
         start, end, padding, _ = special_tokens(tokenizer)
-        record(tokenizer, None)  # `transformers` stores the special tokens in its own files
-        if not run.imported and run.recipe.start is None:  # trained from scratch: every text follows an end token
-            start = end
-        if not run.imported and tokenizer.encode("").ids:  # the model was trained without these added tokens
-            tokenizer.post_processor = None
+        encoder_padding = encoder_specials(tokenizer).pad
+        if not (padding or end) and tokenizer.token_to_id(encoder_padding) is not None:  # as with WordPiece
+            padding = encoder_padding
+        if run.kind == "finetune":
+            tokenizer = decoder_tokenizer(run.file(TOKENIZER))
+            padding = padding or end
+        else:
+            record(tokenizer, None)  # `transformers` stores the special tokens in its own files
+            if not run.imported and run.recipe.start is None:  # trained from scratch: every text follows an end token
+                start = end
+            if not run.imported and tokenizer.encode("").ids:  # the model was trained without these added tokens
+                tokenizer.post_processor = None
         specials = {name: token for name, token in (("bos", start), ("eos", end), ("pad", padding)) if token}
     segments = ["token_type_ids"] if "cls" in specials else []
     return PreTrainedTokenizerFast(

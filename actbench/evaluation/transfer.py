@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple, TypedDict, get_args
 import numpy as np
 
 from actbench.data.tasks import squad
-from actbench.data.tasks.base import AnyExample, digest, file_facts
+from actbench.data.tasks.base import AnyExample, digest, file_facts, has_outer_space
 from actbench.data.tasks.encoding import EncodedExamples
 from actbench.data.tasks.glue import NLI, SUBMITTED, load_tests, read_nli
 from actbench.data.tasks.overlap import TRAINED_ROWS, count_trained
@@ -22,6 +22,7 @@ from actbench.evaluation.load import check_keeps_weights, load_on_device, settin
 from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
 from actbench.evaluation.task_warnings import report_cuts, warn_of_constant, warn_of_texts
 from actbench.files import csv_cell
+from actbench.legacy.outer_space import stripping_tag
 from actbench.messages import log
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
@@ -105,15 +106,15 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
             warn_of_constant(task.name, f"{parent.id} gives")
         return Result(summary, files={} if answers is None else {PREDICTIONS: answers})
 
-    sha256 = facts["examples_sha256"]
-    data_hash = identity_hash({"parent": parent.info["data"]["hash"], "examples": sha256})
+    inputs = {"examples": facts["examples_sha256"], **stripping_tag(parent, has_outer_space(examples))}
+    data_hash = identity_hash({"parent": parent.info["data"]["hash"], **inputs})
     record: EvaluationFacts = {
         "kind": "evaluate",
         "measure": "transfer",
         "task": task_record(task),
         "data": data_record(data_hash, {"learned": learned.name, "test": test, **facts}),
     }
-    return Evaluation(parent, test, runs, {"measure": "transfer", "test": test, "examples": sha256}, record, measure)
+    return Evaluation(parent, test, runs, {"measure": "transfer", "test": test, **inputs}, record, measure)
 
 
 class PredictionFile(TypedDict):

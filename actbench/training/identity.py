@@ -99,7 +99,7 @@ def import_identity(
 
 
 def finetuning_name(
-    parent: Run, data: TaskData[Any], settings: FinetuneSettings, seed: int, ignored: Collection[str]
+    parent: Run, task: str, examples: Mapping[str, str], settings: FinetuneSettings, seed: int, ignored: Collection[str]
 ) -> str:
     """Returns the name of a run that fine-tunes `parent`. The `ignored` settings are left out of its identity."""
     assert parent.manifest is not None
@@ -107,12 +107,11 @@ def finetuning_name(
     counted = settings.model_dump(mode="json", exclude_defaults=True, exclude=left_out)
     if settings.clip_norm is not None:  # hashed even at its default, because its absence stands for no clipping
         counted["clip_norm"] = settings.clip_norm
-    task = data.task.name
     identity = {
         "kind": "finetune",
         "parent": parent.manifest["files"][WEIGHTS],
         "task": task,
-        "data": example_hashes(data),
+        "data": examples,
         "settings": counted,
         "seed": seed,
     }

@@ -1,6 +1,8 @@
 """A GPT is fine-tuned on its last real token, and computes what transformers' classifiers do."""
 
 import json
+import pickle
+import string
 from dataclasses import replace
 
 import numpy as np
@@ -109,9 +111,40 @@ def test_a_gpt_learns_a_task(tmp_path, corpus_file, model):
     assert run.summary["headline"]["value"] >= 0.9
 
 
-@pytest.mark.parametrize("kind", ["gpt2", "llama"])
-def test_an_exported_classifier_gives_the_same_logits_for_texts_and_pairs(tmp_path, kind):
-    parent = imported(save(reference(kind), tmp_path / kind))
+def test_white_space_around_a_text_is_not_read(decoder):
+    clean = [Example("the river", None, 0), Example("the river", "a stone", 1)]
+    spaced = [Example("the river ", None, 0), Example(" the river\n", "\ta stone\N{NO-BREAK SPACE}", 1)]
+    first, second = (encode_examples(decoder, FinetuneSettings(), examples) for examples in (clean, spaced))
+    assert np.array_equal(first.tokens, second.tokens)
+
+
+def test_only_runs_that_read_that_white_space_are_not_reused(encoder, decoder, tmp_path):
+    clean = toy_data()  # its hashes are fixed, so the names of its runs are those that the spaced data had
+    spaced = replace(clean, train=[replace(example, text_a=f"{example.text_a} ") for example in clean.train])
+    for parent, n_distinct in ((encoder, 1), (decoder, 2)):
+        both = [plans(parent, tmp_path, data=data)[0] for data in (clean, spaced)]
+        assert len({plan.folder for plan in both}) == len({plan.data_hash for plan in both}) == n_distinct
+
+
+def test_a_classifier_that_cannot_pad_is_not_exported(tmp_path):
+    """A vocabulary of nanoGPT has characters alone."""
+    letters = dict(enumerate(f" {string.ascii_lowercase}"))
+    meta = {"vocab_size": len(letters), "itos": letters, "stoi": {letter: n for n, letter in letters.items()}}
+    (tmp_path / "meta.pkl").write_bytes(pickle.dumps(meta))
+    for seed, split in enumerate(("train", "val")):
+        np.random.default_rng(seed).integers(0, len(letters), 2000, np.uint16).tofile(tmp_path / f"{split}.bin")
+    recipe = write_recipe(tmp_path, tmp_path / "*.bin", "gpt", budget={"steps": 1})
+    parent = train(recipe, f"tokenizer={{file: {tmp_path / 'meta.pkl'}}}")
+    run = finetuned(parent, tmp_path / "runs", keep_weights=True)
+    assert "no token for padding" in refusal(export_model, run, tmp_path / "exported")
+
+
+@pytest.mark.parametrize("kind", ["gpt2", "llama", "wordpiece"])
+def test_an_exported_classifier_gives_the_same_logits_for_texts_and_pairs(tmp_path, corpus_file, kind):
+    if kind == "wordpiece":  # it has [PAD], but no end-of-text token
+        parent = train(write_recipe(tmp_path, corpus_file, "gpt", tokenizer={"kind": kind}, budget={"steps": 1}))
+    else:
+        parent = imported(save(reference(kind), tmp_path / kind))
     run = finetuned(parent, tmp_path / "runs", keep_weights=True)
     export_model(run, tmp_path / "exported")
     classify = transformers.pipeline("text-classification", str(tmp_path / "exported"), device="cpu")

@@ -62,7 +62,7 @@ def name_with(settings, task, activation, runs):
     """The parent's weights and the task's examples are only fixed hashes."""
     parent = SimpleNamespace(id=activation, manifest={"files": {"model.safetensors": "weights"}})
     splits = {"train": {"examples_sha256": "train"}, "dev": {"examples_sha256": "dev"}}
-    data = SimpleNamespace(task=SimpleNamespace(name=task), facts={"splits": splits})
+    data = SimpleNamespace(task=SimpleNamespace(name=task), facts={"splits": splits}, has_outer_space=False)
     plan = FinetunePlan(parent, data, settings, 1, runs, coefficients_learn=activation == "raf")
     return plan.folder.name
 

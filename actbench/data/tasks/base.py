@@ -4,7 +4,8 @@ import hashlib
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import astuple, dataclass
-from itertools import product
+from functools import cached_property
+from itertools import chain, product
 from pathlib import Path
 from typing import Any, Literal
 
@@ -114,6 +115,15 @@ class TaskData[E: (Example, Question)]:
     train: Sequence[E]
     evaluation: Mapping[str, Sequence[E]]
     facts: dict[str, Any]
+
+    @cached_property
+    def has_outer_space(self) -> bool:
+        return has_outer_space(chain(self.train, *self.evaluation.values()))
+
+
+def has_outer_space(examples: Iterable[AnyExample]) -> bool:
+    """Returns whether any text starts or ends with white space."""
+    return any(text != text.strip() for example in examples for text in example.texts)
 
 
 def task_data[E: (Example, Question)](

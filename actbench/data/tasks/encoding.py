@@ -3,6 +3,7 @@
 A question about a long context uses sliding windows: [CLS] question [SEP] part of the context [SEP]. RoBERTa's inputs
 are <s> a </s>, or <s> a </s></s> b </s>, with a single token type. The tokenizer determines the format (see Layout).
 GPT's inputs are a, or a <|endoftext|> b, preceded by a start token if the tokenizer adds one (Llama's does).
+White space around a text is removed: a GPT classifies from the last token, and SST-2's would be a space.
 
 Shapes: N examples, B batch, T sequence length (the longest in a batch, rounded up to a multiple of 8), Q questions,
 W windows, C tokens of a question's context.
@@ -149,7 +150,8 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int, famil
 
 
 def _text_or_pair(example: Example) -> str | tuple[str, str]:
-    return example.text_a if example.text_b is None else (example.text_a, example.text_b)
+    first = example.text_a.strip()
+    return first if example.text_b is None else (first, example.text_b.strip())
 
 
 @dataclass(frozen=True)
@@ -228,10 +230,10 @@ def _tokenised(tokenizer: Tokenizer, texts: Iterable[str]) -> dict[str, tuple[np
     """Returns each text's token ids (C,), without special tokens, and their start and end character offsets (C, 2)."""
     unique = list(dict.fromkeys(texts))
     by_text = {}
-    for text, encoding in zip(unique, _encodings(tokenizer, unique), strict=True):
+    for text, encoding in zip(unique, _encodings(tokenizer, [text.strip() for text in unique]), strict=True):
         tokens = np.array(encoding.ids, np.int32)
         characters = np.array(encoding.offsets, np.int32).reshape(-1, 2)
-        by_text[text] = (tokens, characters)
+        by_text[text] = (tokens, characters + len(text) - len(text.lstrip()))
     return by_text
 
 

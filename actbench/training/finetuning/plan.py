@@ -27,6 +27,7 @@ from actbench.evaluation.kinds import check_pretrained
 from actbench.evaluation.load import WEIGHTS, check_reads_text, recipe_of
 from actbench.evaluation.predict import encode_examples
 from actbench.legacy.compat import finetuning_folder, turns_clipping_off
+from actbench.legacy.outer_space import stripping_tag
 from actbench.store import Run, identity_hash
 from actbench.store.schema import MANY_CUT
 from actbench.store.writer import PlannedRun
@@ -67,7 +68,9 @@ class FinetunePlan(PlannedRun):
         Finished runs are never rewritten. So if `keep_weights` is set and the finished run did not save its weights,
         this is the folder of a second run.
         """
-        name_without = partial(finetuning_name, self.parent, self.data, self.settings, self.seed)
+        name_without = partial(
+            finetuning_name, self.parent, self.data.task.name, self._examples, self.settings, self.seed
+        )
         folder = finetuning_folder(self.runs, name_without, self.unused_settings)
         if self.settings.keep_weights:
             second = self.runs / name_without(self.unused_settings)
@@ -87,7 +90,11 @@ class FinetunePlan(PlannedRun):
     @property
     def data_hash(self) -> str:
         """The hash of all data that the run is trained or tested on: the parent's corpus and the task's examples."""
-        return identity_hash({"parent": self.parent.info["data"]["hash"], "examples": example_hashes(self.data)})
+        return identity_hash({"parent": self.parent.info["data"]["hash"], "examples": self._examples})
+
+    @property
+    def _examples(self) -> dict[str, str]:
+        return example_hashes(self.data) | stripping_tag(self.parent, self.data.has_outer_space)
 
     @property
     def train_examples(self) -> int:

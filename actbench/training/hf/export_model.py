@@ -94,6 +94,9 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     whole = load_any(run).eval()
     model = whole if isinstance(whole, Bert | Gpt) else whole.encoder  # without a classifier's head
     tokenizer = tokenizer_of(run)
+    if is_classifier and tokenizer.pad_token is None:
+        message = f"the tokenizer of {run.id} has no token for padding, so transformers could not classify a batch"
+        raise BadInput(Problem(message, hint="actbench eval predictions gives its labels"))
     length = recipe.finetuning_length
     if section.rotary:  # RoPE has no length limit; importing shortened a long context only to save memory
         length = max(length, origin_of(run).get("length", 0))

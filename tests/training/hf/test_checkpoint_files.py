@@ -168,11 +168,11 @@ def test_a_robertas_inputs_are_the_librarys(tmp_path, change):
         ("The <mask> is one token </s>", "and <|endoftext|> is none."),
     ):
         encoded = encode(file, [Example(a, b, 0.0)], 40)
-        assert encoded.tokens.tolist() == library(a, b, truncation="longest_first", max_length=40)["input_ids"]
+        assert encoded.tokens.tolist() == library(a.strip(), b, truncation=True, max_length=40)["input_ids"]
         assert not encoded.segments.any() and encoded.pad == BPE_IDS["<pad>"]
-    question = Question("q", "Which is there?", "The other house, in the wind.", (Answer("house", 10),))
+    question = Question("q", " Which is there? ", "\n The other house, in the wind. ", (Answer("house", 12),))
     windows = windows_of(file, [question], 64, 64, 128)
-    assert windows.tokens.tolist() == library(question.text, question.context)["input_ids"]
+    assert windows.tokens.tolist() == library(question.text.strip(), question.context.strip())["input_ids"]
     first, last = windows.labels[0].astype(int) - windows.texts[0]
     assert question.context[windows.characters[0][first, 0] : windows.characters[0][last, 1]] == "house"
     short = windows_of(file, [Question("q", "b c d f g k", "x y z " * 30, ())], 17, 64, 128)
