@@ -55,7 +55,9 @@ class FinetuneOptions:
     train_size: Annotated[
         str,
         typer.Option(
-            "--train-size", metavar="N|all", help="Number of training examples; each seed takes a random subset."
+            "--train-size",
+            metavar="N|all",
+            help="Number of training examples; each pre-training and fine-tuning seed takes its own random subset.",
         ),
     ] = "all"
     seeds: Annotated[str, typer.Option("--seeds", help="Fine-tuning seeds, as in 0-4 or 0,1,7.")] = "0"

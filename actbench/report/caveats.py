@@ -156,7 +156,7 @@ def shared_subset_notes(compared: Iterable[Cohort]) -> list[str]:
             shared.setdefault(cohort.train_size, set()).update(draws)
     return [
         f"The pairs share {plural(len(draws), 'random subset')} of {size:,} training examples, so the verdicts hold "
-        "only for those examples. To give each pair its own subset, fine-tune in a study with draws: per_pair."
+        "only for those examples. To give each pair its own subset, delete these runs and fine-tune again."
         for size, draws in sorted(shared.items())
     ]
 

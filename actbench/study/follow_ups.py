@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, Self
+from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import Discriminator, Field, Tag, model_validator
 
@@ -35,6 +35,7 @@ from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.transfer import QA_TASKS, TABLE, TestName, plan_transfer, read_test
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
 from actbench.legacy.compat import turns_clipping_off
+from actbench.legacy.draws import without_draws
 from actbench.messages import log, muted
 from actbench.store import Run
 from actbench.store.schema import Kind
@@ -49,7 +50,7 @@ from actbench.training.finetuning.plan import (
 
 KNOWN_TASKS = {"probes": list(probes.TASKS), "glue": list(glue.TASKS)} | {name: [name] for name in squad.TASKS}
 HUB = "hub"
-SEEDS_PER_PAIR = 1000  # with `draws: per_pair`, this many fine-tuning seeds are reserved per pre-training seed
+SEEDS_PER_PAIR = 1000  # with a train_size, this many fine-tuning seeds are reserved per pre-training seed
 
 
 class TransferTest(Section):
@@ -96,12 +97,9 @@ class FinetuneFollowUp(BaseFollowUp):
     """what to fine-tune on: `table` ([with more keys](tasks.md#your-own-dataset)), `squad`, `squad_v2`, `glue` or
     `probes` (built-in synthetic tasks). The last two take a list of `tasks`"""
     seeds: Annotated[Several[Seed], Field(min_length=1)]
-    """fine-tuning seeds; each determines the subset of training examples, their order and the head's initial weights"""
-    draws: Literal["shared", "per_pair"] | None = None
-    """how the random subsets of the training examples are chosen. `per_pair`: each pair gets
-    [its own subsets](studies.md#downstream-jobs), with the fine-tuning seed `seed + 1000 × pre-training seed`.
-    `shared`: all pairs get the same subsets. null: `per_pair` if the study has a `train_size` and several pre-training
-    seeds. A study that already has runs on shared subsets keeps them"""
+    """fine-tuning seeds; each determines the subset of training examples, their order and the head's initial weights.
+    With a `train_size`, 1000 × the pre-training seed is added, so that each pair gets
+    [its own subsets](statistics.md#random-subsets-of-the-training-examples)"""
     data: PathText | None = None
     """the folder of the task data, relative to the working folder; null or `hub` downloads the data. Not for
     `probes`"""
@@ -113,8 +111,15 @@ class FinetuneFollowUp(BaseFollowUp):
     transfer: Several[TransferTest] = ()
     """datasets to test each fine-tuned model on without further training, as in `{task: snli, data: FILE}`"""
 
+    _without_draws = model_validator(mode="before")(without_draws)
+
     @model_validator(mode="after")
     def _check(self) -> FinetuneFollowUp:
+        if self.settings.train_size and len({seed % SEEDS_PER_PAIR for seed in self.seeds}) < len(set(self.seeds)):
+            raise ValueError(
+                f"two seeds differ by a multiple of {SEEDS_PER_PAIR}, so pairs could share their examples: "
+                "use seeds such as 0, 1, 2"
+            )
         for test in self.transfer:
             if not any(map(test.applies_to, self.task_names)):
                 needed = "finetune: squad or squad_v2" if test.task in QA_TASKS else "mnli among its tasks"
@@ -129,27 +134,13 @@ class FinetuneFollowUp(BaseFollowUp):
             raise ValueError("probes are built in: data is for glue")
         return self
 
-    def for_several_pairs(self) -> Self:
-        """Gives each pair its own subset of the training examples, unless the user has set `draws`.
-
-        If all pairs shared their subsets, the confidence interval would leave out the variance between subsets.
-        """
-        if self.draws is None and self.settings.train_size:
-            return self.model_copy(update={"draws": "per_pair"})
-        return self
-
-    @property
-    def has_colliding_seeds(self) -> bool:
-        """Whether `seeds_for` could give the same fine-tuning seed to two pairs under `draws: per_pair`."""
-        remainders = {seed % SEEDS_PER_PAIR for seed in self.seeds}
-        return self.draws == "per_pair" and len(remainders) < len(set(self.seeds))
-
     def seeds_for(self, pretraining_seed: int) -> list[int]:
         """Returns the fine-tuning seeds for models with this pre-training seed.
 
-        They are the same for every activation and for the controls, so that the runs are paired.
+        They are the same for every activation and for the controls, so that the runs are paired. Each pair draws its
+        own subsets of the training examples, or the confidence interval would leave out the variance between subsets.
         """
-        offset = SEEDS_PER_PAIR * pretraining_seed if self.draws == "per_pair" else 0
+        offset = SEEDS_PER_PAIR * pretraining_seed if self.settings.train_size else 0
         return [offset + seed for seed in dict.fromkeys(self.seeds)]
 
     @property

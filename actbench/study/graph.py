@@ -46,7 +46,6 @@ from actbench.study.reading.changes import Changes
 from actbench.study.reading.snapshot import Snapshot
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
-from actbench.study.subsets import with_subsets_decided
 from actbench.study.tasks import Task, plan_run
 from actbench.training.activation_checks import check_comparable
 from actbench.training.hf.import_model import ImportPlan
@@ -277,7 +276,7 @@ def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph
             prepared[key] = plan_run(recipe, runs)
         return graph.replanned(prepared[key], recipe)
 
-    for job in with_subsets_decided(loaded.jobs, runs):
+    for job in loaded.jobs:
         recipe, points = job.recipe, (job.recipe, *job.points)
         data_key = f"{_preparation_key(recipe)} {job.places}"
         if data_key not in checked:

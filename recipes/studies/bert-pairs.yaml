@@ -16,7 +16,6 @@ experiments:
       - finetune: glue
         tasks: [stsb]
         seeds: [0, 1]
-        draws: shared          # as in the published runs
         settings: {train_size: 100, precision: fp32}
       - finetune: glue
         tasks: [stsb]

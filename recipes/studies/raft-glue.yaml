@@ -28,7 +28,6 @@ experiments:
       - finetune: glue
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0]
-        draws: per_pair
         settings: {train_size: 100, precision: fp32}
 
   - recipe: ../nano/bert-pairs.yaml

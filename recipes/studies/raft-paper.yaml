@@ -27,25 +27,21 @@ experiments:
       - finetune: glue
         tasks: [stsb, qnli, sst2]
         seeds: &ten [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
-        draws: per_pair
         settings: {train_size: 100, lr: 5e-5, precision: fp32, eps: 1e-6, eps_before_bias_correction: true,
                    activation_weight_decay: 0.1, activation_lr: 5e-3}
       - finetune: glue
         tasks: [mnli, cola]
         seeds: *ten
-        draws: per_pair
         settings: {train_size: 100, lr: 5e-5, precision: fp32, eps: 1e-6, eps_before_bias_correction: true,
                    activation_weight_decay: 0.1, activation_lr: 5e-4}
       - finetune: glue
         tasks: [mrpc, qqp, rte]
         seeds: *ten
-        draws: per_pair
         settings: {train_size: 100, lr: 5e-5, precision: fp32, eps: 1e-6, eps_before_bias_correction: true,
                    activation_weight_decay: 0.1}
         grid: {activation_lr: [1e-4, 2e-4, 5e-4, 1e-3, 5e-3, 1e-2]}
       - finetune: glue
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: *ten
-        draws: per_pair
         settings: {train_size: 100, lr: 5e-5, precision: fp32, eps: 1e-6, eps_before_bias_correction: true,
                    tune: fixed-activation}

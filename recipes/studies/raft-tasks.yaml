@@ -15,6 +15,8 @@
 # 4. RAF scores higher if it is trained during fine-tuning than if it is frozen. The three settings are corrected
 #    together.
 # 5. The learned shapes differ by layer, according to the test that raft-length.yaml states.
+#
+# In the published runs, all pairs shared their subsets of the training examples. A rerun gives each pair its own.
 name: raft-tasks
 title: Does RAF help a BERT on downstream tasks?
 about: >-
@@ -47,7 +49,6 @@ experiments:
         finetune: glue
         tasks: &tasks [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0, 1, 2]
-        draws: shared          # as in the published runs
         settings: {train_size: 100, precision: fp32}
       - &all
         finetune: glue
@@ -61,7 +62,6 @@ experiments:
       - finetune: glue
         tasks: *tasks
         seeds: [0, 1, 2]
-        draws: shared
         settings: {tune: fixed-activation, train_size: 100, precision: fp32}
       - finetune: glue
         tasks: *tasks

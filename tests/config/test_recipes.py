@@ -24,7 +24,7 @@ SIZES = {
     *("name", "title", "model.n_layers", "model.d_model", "model.n_heads", "model.d_ff", "schedule.warmup_fraction"),
     *("batch.sequences", "batch.length", "batch.accumulate", "budget.steps", "optimizer.lr", "tokenizer.file"),
     *("tokenizer.vocab_size", "validation.fraction", "validation.sequences", "validation.every_steps"),
-    *("checkpoint.every_steps", "seeds", "draws", "epochs", "lr", "grid.activation_lr"),
+    *("checkpoint.every_steps", "seeds", "epochs", "lr", "grid.activation_lr"),
 }
 
 

@@ -114,12 +114,11 @@ def test_the_released_mixture_can_be_shrunk_for_one_process():
     assert load_recipe(Path("polycom/moe-paper"), ["batch.sequences=2", "batch.accumulate=1"]).hardware.processes == 1
 
 
-def test_rafts_study_is_the_released_one_with_more_seeds_and_their_own_draws():
+def test_rafts_study_is_the_released_one_with_more_seeds():
     released, recommended = (load_study(Path(name)).jobs for name in ("raft/paper/glue-low", "raft-paper"))
     for old, new in zip(released, recommended[:2], strict=True):
         assert old.recipe == new.recipe
-        for shared, own in zip(old.follow_ups, new.follow_ups, strict=True):
-            assert shared.draws is None and own.model_dump() == shared.model_dump() | {"draws": "per_pair"}
+        assert old.follow_ups == new.follow_ups
 
 
 @pytest.mark.slow

@@ -75,7 +75,7 @@ def test_a_study_trains_follows_up_reports_and_does_nothing_twice(study, launche
 @pytest.mark.slow
 def test_the_report_calls_probes_a_stand_in(study, monkeypatch):
     probes = {"finetune": "probes", "tasks": ["probe_swap"], "seeds": [0], "settings": {"train_size": 20, "epochs": 1}}
-    texts = [f"The old river froze on day {n} of the year {n + 1000}." for n in range(1000)]
+    texts = [f"The old river holds one stone {n} with the child {n + 1000}." for n in range(1000)]
     texts = [" ".join(texts[start::50]) for start in range(50)]
     monkeypatch.setattr("actbench.data.tasks.probes.built_in_probes", lambda fraction: build_probes(texts))
     page = carry_out(study(experiment(activations=["gelu"], follow_ups=[probes]))).report.read_text()
@@ -343,7 +343,7 @@ def test_a_warning_that_runs_give_in_their_logs_is_passed_on_once(study, launche
 @pytest.mark.slow
 def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actbench, tmp_path):
     """Each run's fine-tuning warns of its own number of cut examples."""
-    follow_up = finetuning(tmp_path, tasks=("sst2", "mrpc"), length=512) | {"draws": "per_pair"}
+    follow_up = finetuning(tmp_path, tasks=("sst2", "mrpc"), length=512)
     for split in ("train", "dev"):
         rows = "".join(f"{'stone ' * 2 * n}{split}\t{n % 2}\n" for n in range(40))
         (tmp_path / "SST-2" / f"{split}.tsv").write_text(f"sentence\tlabel\n{rows}")

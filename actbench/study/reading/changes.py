@@ -22,7 +22,7 @@ from actbench.study.schema import Experiment
 from actbench.training.hf.import_model import PREFIX
 
 ZERO_SHOT, PERPLEXITY = "zero-shot", "perplexity"
-JOB_KEYS = ("tasks", "seeds", "draws")  # the keys outside `settings` that --set can change in a fine-tuning job
+JOB_KEYS = ("tasks", "seeds")  # the keys outside `settings` that --set can change in a fine-tuning job
 TRAINING_PREFIXES = ("budget.", "optimizer.", "schedule.")
 HOW_TO_ADD = "--add NAME adds an activation to a study"
 

@@ -6,8 +6,7 @@ from actbench.activations import has_coefficients
 from actbench.config import Recipe
 from actbench.config.placement import placement
 from actbench.config.reading.resolve import Source, merge, override_source, recipe_from
-from actbench.errors import BadInput, Problem
-from actbench.study.follow_ups import SEEDS_PER_PAIR, FinetuneFollowUp, FollowUp
+from actbench.study.follow_ups import FollowUp
 from actbench.study.schema import Experiment
 from actbench.training.hf.import_model import PREFIX, checkpoint_recipe
 
@@ -28,22 +27,6 @@ class Job:
     extend_grid: bool = False
     interpolate_grid: bool = False
     extrapolate_grid: bool = False
-
-    def for_several_pairs(self) -> Job:
-        """Adapts the job to a study with several pre-training seeds, and thus several pairs of runs to compare.
-
-        Unless `draws` is set, each pair is fine-tuned on its own random subsets of the training examples. Raises
-        BadInput if the fine-tuning seeds could give two pairs the same subset.
-        """
-        follow_ups = []
-        for follow_up, (place, key) in zip(self.follow_ups, self.places, strict=True):
-            if isinstance(follow_up, FinetuneFollowUp):
-                follow_up = follow_up.for_several_pairs()
-                if follow_up.has_colliding_seeds:
-                    message = f"two seeds differ by a multiple of {SEEDS_PER_PAIR}, so pairs could share their examples"
-                    raise BadInput(Problem(message, place, f"{key}.seeds", hint="use seeds such as 0, 1, 2"))
-            follow_ups.append(follow_up)
-        return replace(self, follow_ups=tuple(follow_ups))
 
 
 @dataclass(frozen=True)

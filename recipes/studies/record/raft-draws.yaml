@@ -47,7 +47,6 @@ experiments:
       - finetune: glue
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0, 1, 2, 3, 4]
-        draws: per_pair
         settings: {train_size: 100, precision: fp32}
 
   - recipe: ../../nano/bert-pairs-long.yaml

@@ -2,6 +2,8 @@
 #   actbench study run raft-local --jobs 2 --set 'corpus={source: files, files: [books]}' --data glue=GLUE
 # docs/results.md says how to get the books. Without --set, the built-in corpus is used.
 # Without --data, GLUE is downloaded.
+#
+# In the published runs, all pairs shared their subsets of the training examples. A rerun gives each pair its own.
 name: raft-local
 title: Does RAF help a BERT without a loss plateau, in pre-training and on GLUE?
 about: >-
@@ -27,10 +29,8 @@ experiments:
       - finetune: glue
         tasks: [sst2]
         seeds: [0]
-        draws: shared          # as in the published runs
         settings: {train_size: 20000, epochs: 1, lr: 7e-4, warmup_fraction: 0.1, precision: fp32}
       - finetune: glue
         tasks: [qqp]
         seeds: [0]
-        draws: shared
         settings: {train_size: 6700, epochs: 2, lr: 5e-4, warmup_fraction: 0.1, precision: fp32}

@@ -7,6 +7,8 @@
 # Where it departs from RAFT: the model (raft/mini); ten times the weights' learning rate on GLUE and five times on
 # SQuAD, which so small a model needs; bf16; five fine-tuning seeds; WNLI; and one learning rate, 20 epochs and a
 # patience of 10 for the parameter-efficient modes.
+#
+# In the published runs, all pairs shared their subsets of the training examples. A rerun gives each pair its own.
 name: raft-text
 title: Low-data RAFT on a real corpus
 about: >-
@@ -34,57 +36,45 @@ experiments:
     follow_ups:
       - finetune: glue         # RAFT with its rational functions frozen after pre-training
         seeds: [0, 1, 2, 3, 4]
-        draws: shared          # as in the published runs
         settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue         # biases and rational functions; lr is a one-value grid, so that this mode is still compared with the others
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: glue
         tasks: [stsb, qnli, sst2]
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mnli, cola]
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mrpc, qqp, rte, wnli]
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 1e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {train_size: 300, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {tune: fixed-activation, train_size: 300, lr: 5e-4, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {tune: bitfit+activation, train_size: 300, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: glue         # biases alone
         seeds: [0, 1, 2, 3, 4]
-        draws: shared
         settings: {tune: bitfit, train_size: 100, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
 

@@ -3,6 +3,8 @@
 # learning rate, and the pooler has a RAF too.
 # Where it departs: the sizes, corpus, learning rate and positions that raft/nano/pretrain-bert-raf.yaml lists; equal
 # initial weights; six pre-training seeds instead of one; and a synthetic task instead of GLUE.
+#
+# In the published runs, all pairs shared their subsets of the training examples. A rerun gives each pair its own.
 name: raft
 title: RAFT at nano scale
 about: >-
@@ -27,7 +29,6 @@ experiments:
       - finetune: probes       # the paper: GLUE, 100 examples, ten seeds
         tasks: [probe_shuffle] # a synthetic task; models this small are at chance on the others
         seeds: [0, 1]
-        draws: shared          # as in the published runs
         settings:
           train_size: 100
           epochs: 20           # paper
