@@ -145,8 +145,13 @@ def plan_perplexity(
     record: EvaluationFacts = {"kind": "evaluate", "data": text.record}
     if _scores_remainder(text):  # stored results without the remainder are neither reused nor paired with this one
         identity["remainder"] = "scored"
-        record["data"]["hash"] = identity_hash({"text": record["data"]["hash"], "remainder": "scored"})
+        record["data"]["hash"] = with_remainder(record["data"]["hash"])
     return Evaluation(parent, "perplexity", runs, identity, record, partial(_measure, text))
+
+
+def with_remainder(data_hash: str) -> str:
+    """Returns the data hash of an evaluation that also scores the last partial sequence."""
+    return identity_hash({"text": data_hash, "remainder": "scored"})
 
 
 def _scores_remainder(text: Text) -> bool:

@@ -8,7 +8,9 @@ import hashlib
 import json
 import mmap
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import cached_property
 from pathlib import Path
 from typing import Any, cast
@@ -56,7 +58,7 @@ def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
         is_yaml = name.endswith(".yaml")
         text = run.file(name).read_text(encoding="utf-8")
         data = yaml.safe_load(text) if is_yaml else json.loads(text)
-        public = without_folders(data, here)
+        public = runnable_without_folders(data, here) if is_yaml else without_folders(data, here)
         if public != data:
             changed[name] = _as_yaml(public) if is_yaml else _as_json(public)
     if (reason := message_without_folders(run.failure)) != run.failure:
@@ -73,12 +75,40 @@ def public_records(run: Run, here: Path | None) -> dict[str, bytes]:
 
 def without_folders(data: Any, here: Path | None) -> Any:
     """Returns the JSON data with every path made relative to `here`, or else reduced to its file name."""
+    return _with_paths(data, lambda text: _shortened(text, here))
+
+
+def runnable_without_folders(data: Any, here: Path | None) -> Any:
+    """Like `without_folders`, for recipes and studies, in which two paths must not become one.
+
+    If names from different folders would match the same file, they go into numbered folders: "../news/*.txt" and
+    "../code/*.txt" become "folder-1/*.txt" and "folder-2/*.txt".
+    """
+    public: dict[str, str] = {}
+    _with_paths(data, lambda text: public.setdefault(text, _shortened(text, here)))
+    paths = {text: Path(text.removeprefix("hf:")) for text in public if OUTSIDE.fullmatch(text)}
+    reduced = {text: path for text, path in paths.items() if public[text].removeprefix("hf:") == path.name}
+    numbers: dict[Path, int] = {}
+    for text, path in reduced.items():
+        if any(_clash(path, other) for other in reduced.values()):
+            number = numbers.setdefault(path.parent, len(numbers) + 1)
+            public[text] = f"{public[text].removesuffix(path.name)}folder-{number}/{path.name}"
+    return _with_paths(data, public.__getitem__)
+
+
+def _clash(a: Path, b: Path) -> bool:
+    """Whether two paths or patterns in different folders could mean the same file, if they were in one folder."""
+    return a.parent != b.parent and (a.name == b.name or fnmatchcase(a.name, b.name) or fnmatchcase(b.name, a.name))
+
+
+def _with_paths(data: Any, change: Callable[[str], str]) -> Any:
+    """Returns the JSON data with `change` applied to every string that may be a path."""
     if isinstance(data, dict):
-        return {key: value if key in USERS_TEXT else without_folders(value, here) for key, value in data.items()}
+        return {key: value if key in USERS_TEXT else _with_paths(value, change) for key, value in data.items()}
     if isinstance(data, list):
-        return [without_folders(value, here) for value in data]
+        return [_with_paths(value, change) for value in data]
     if isinstance(data, str):
-        return ", ".join(_shortened(part, here) for part in BETWEEN_PATHS.split(data))
+        return ", ".join(map(change, BETWEEN_PATHS.split(data)))
     return data
 
 
@@ -90,9 +120,11 @@ def message_without_folders(message: str) -> str:
 def names_home(content: Path | bytes) -> bool:
     """Whether the content includes a path into the user's home folder, as an activation's source code might."""
     home = f"{Path.home()}/".encode()
+    if not Path.home().name:  # the root folder, as in many containers, says nothing about the user
+        return False
     if isinstance(content, bytes):
         return home in content
-    if not content.stat().st_size:
+    if content.suffix == ".safetensors" or not content.stat().st_size:  # weights may spell a short path by chance
         return False
     with content.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as mapped:
         return mapped.find(home) >= 0

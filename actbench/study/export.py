@@ -10,7 +10,7 @@ import yaml
 from actbench.errors import BadInput, Problem
 from actbench.report.numbers import plural
 from actbench.store import Run, archive
-from actbench.store.private_paths import without_folders
+from actbench.store.private_paths import runnable_without_folders, without_folders
 from actbench.study.reading.changes import Changes
 from actbench.study.reading.remembered import options_name
 from actbench.study.reading.snapshot import EXPORTED, Snapshot, with_code_renamed
@@ -92,9 +92,9 @@ def _public_snapshot(record: StudyRecord, here: Path | None) -> Snapshot:
     study, recipes, added = with_code_renamed(
         [record.snapshot.study, record.snapshot.recipes, record.snapshot.added], code
     )
-    study = {key: value if key in PROSE_KEYS else without_folders(value, here) for key, value in study.items()}
-    kept = {name: name for name in code.values()}
-    return Snapshot(study, without_folders(recipes, here), tuple(added), kept)
+    with_paths = {key: value for key, value in study.items() if key not in PROSE_KEYS}
+    with_paths, recipes = runnable_without_folders([with_paths, recipes], here)
+    return Snapshot(study | with_paths, recipes, tuple(added), {name: name for name in code.values()})
 
 
 def _sources(record: StudyRecord, here: Path | None, runs: Collection[Run]) -> Iterator[tuple[str, Path | bytes]]:

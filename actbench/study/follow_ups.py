@@ -301,7 +301,7 @@ def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[Fin
     if isinstance(follow_up, AnalyzeFollowUp):
         return [plan_analysis(parent, follow_up.analyze, follow_up.files, runs, follow_up.sequences)]
     if isinstance(follow_up, ZeroShotFollowUp):
-        return plan_zero_shot(parent, _requests(follow_up), runs)
+        return plan_zero_shot(parent, zero_shot_tasks(follow_up), runs)
     plans = plan_finetuning_runs(parent, follow_up, runs)
     tests = []
     for plan in plans:
@@ -313,7 +313,7 @@ def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[Fin
 
 def plan_finetuning_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> list[FinetunePlan]:
     """Plans a job's fine-tuning runs, without its transfer tests. Raises the same BadInput as `plan_finetuning`."""
-    tasks, seeds = _load_tasks(follow_up, recipe_of(parent)), follow_up.seeds_for(parent.seed)
+    tasks, seeds = load_tasks(follow_up, recipe_of(parent)), follow_up.seeds_for(parent.seed)
     settings = follow_up.settings.model_copy(update={"keep_weights": follow_up.keeps_weights})
     return plan_finetuning(parent, tasks, seeds, settings, runs, follow_up.grid)
 
@@ -371,7 +371,7 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     if recipe.corpus.source == "recall":
         raise BadInput(Problem("an associative-recall model cannot read a text", hint="remove it from follow_ups"))
     if isinstance(follow_up, FinetuneFollowUp):
-        tasks = _load_tasks(follow_up, recipe)
+        tasks = load_tasks(follow_up, recipe)
         check_request(tasks, follow_up.settings, recipe.model)
         for test in follow_up.transfer:
             if test.task == TABLE:
@@ -379,7 +379,7 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
             else:
                 read_test(test.task, Path(test.data))
     elif isinstance(follow_up, ZeroShotFollowUp):
-        _requests(follow_up)
+        zero_shot_tasks(follow_up)
     elif follow_up.files:
         with muted():
             open_source(FilesCorpus(source="files", files=follow_up.files))
@@ -401,7 +401,7 @@ def announce(follow_up: FollowUp, runs: Path, recipes: Sequence[Recipe]) -> None
         log.warning(NOT_CLIPPED)
 
 
-def _load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:
+def load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:
     """Loads the tasks' data for a model pre-trained by `recipe`. Raises BadInput if the data is missing."""
     if isinstance(follow_up, TableFollowUp):
         return [_table(follow_up)]
@@ -423,5 +423,5 @@ def _table(table: TableSection) -> TaskData:
 
 
 @cache
-def _requests(follow_up: ZeroShotFollowUp) -> list[Any]:
+def zero_shot_tasks(follow_up: ZeroShotFollowUp) -> list[Any]:
     return find_tasks(follow_up.task_names, Path(follow_up.data) if follow_up.data else None, follow_up.limit)

@@ -44,6 +44,7 @@ class StudyRecord:
     file_hash: str = ""  # the hash of the study file's data
     working_folder: str | None = None  # None after an import
     snapshot: Snapshot | None = None
+    was_imported: bool = False  # stays set when an imported study is run in its own folder
     format: int = 1
 
     @property
@@ -65,6 +66,12 @@ def read_record(folder: Path) -> StudyRecord | None:
     except (OSError, ValidationError) as error:
         why = error.errors()[0]["msg"] if isinstance(error, ValidationError) else error
         raise BadInput(Problem(f"damaged: {why}", str(path), hint="actbench study run writes it again")) from None
+
+
+def is_imported(folder: Path) -> bool:
+    """Whether the study in `folder` came from an archive."""
+    record = read_record(folder)
+    return record is not None and (record.working_folder is None or record.was_imported)
 
 
 def as_json(record: StudyRecord) -> bytes:

@@ -25,6 +25,7 @@ from actbench.report.page import StudyText
 from actbench.report.tables.table import Table
 from actbench.store import Run
 from actbench.store.atomic import write_json
+from actbench.study.authors_data import check_authors_data
 from actbench.study.early import verdicts_decided_by, verdicts_of_model
 from actbench.study.file import load_study
 from actbench.study.graph import Graph
@@ -34,7 +35,7 @@ from actbench.study.location import Location, check_name_is_free
 from actbench.study.pairing import check_device
 from actbench.study.reading.changes import Changes
 from actbench.study.reading.snapshot import as_json_data, file_hash
-from actbench.study.record import StudyRecord, started_runs, write_record, write_report_of
+from actbench.study.record import StudyRecord, is_imported, started_runs, write_record, write_report_of
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.schema import Study
 from actbench.study.selection import select
@@ -104,6 +105,7 @@ def run_study(
     saved their state; calling again resumes.
     """
     check_name_is_free(graph.file, graph.folder, graph.study.record)
+    check_authors_data(graph)
     part, finished = select(graph, only, seeds), len(graph.finished())
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         check_device(part)
@@ -227,6 +229,7 @@ def _record(graph: Graph) -> StudyRecord:
         file_hash=graph.snapshot.file_hash if graph.snapshot else "",
         working_folder=os.path.relpath(Path.cwd(), graph.folder.resolve()),
         snapshot=graph.snapshot,
+        was_imported=is_imported(graph.folder),
     )
 
 

@@ -17,6 +17,7 @@ import pytest
 from actbench.errors import BadInput
 from actbench.store import Run, claim
 from actbench.store.archive import SUMS, export, import_archive
+from actbench.store.private_paths import names_home, runnable_without_folders
 from support.commands import command
 from support.fake_runs import OWN, finetune, perplexity, pretrain, pretrain_summary, transfer
 from support.faults import refusal
@@ -181,6 +182,20 @@ def test_code_that_names_the_home_folder_is_exported_only_on_request(home):
     run = pretrain(RUNS, copy_of_own=f"# from {home}/drafts\n")
     assert OWN in refusal(export, [run], TAR) and not TAR.exists()
     assert export([run], TAR, keep_paths=True)["runs"] == [run.id]
+
+
+@pytest.mark.parametrize("folder", ["/", "/h"])
+def test_bytes_that_look_like_a_short_home_folder_do_not_stop_an_export(monkeypatch, tmp_path, folder):
+    monkeypatch.setenv("HOME", folder)
+    (weights := tmp_path / "model.safetensors").write_bytes(b"\x00//\x00/h/\x00")
+    assert not names_home(weights) and not names_home(b"half = n // 2")
+
+
+def test_paths_of_a_recipe_that_would_become_one_get_numbered_folders():
+    paths = ["../news/*.txt", "/mnt/code/a.txt", "../news/b.csv", "texts/*.txt", "hf:/mnt/a/bert", "hf:/mnt/b/bert"]
+    assert runnable_without_folders({"files": paths}, Path.cwd())["files"] == [
+        *("folder-1/*.txt", "folder-2/a.txt", "b.csv", "texts/*.txt", "hf:folder-3/bert", "hf:folder-4/bert")
+    ]
 
 
 def add(name, kind=tarfile.REGTYPE, link=""):
