@@ -9,6 +9,7 @@ from actbench.config.section import Fraction, NonNegativeFloat, Positive, Positi
 
 LR_KEY = "optimizer.lr"
 COEFFICIENT_LR_KEY = "optimizer.activation.lr"
+LR_KEYS = (LR_KEY, COEFFICIENT_LR_KEY, "optimizer.activation.lr_multiplier")  # in the order in which they are tuned
 
 
 class ActivationOptimizer(Section):
@@ -107,9 +108,20 @@ class OptimizerSection(Section):
 class ScheduleSection(Section):
     """The learning-rate schedule."""
 
-    kind: Literal["linear", "cosine", "constant"] = "linear"
-    """the shape of the learning-rate schedule after a linear warm-up"""
+    kind: Literal["linear", "cosine", "constant", "wsd"] = "linear"
+    """the shape of the learning-rate schedule after a linear warm-up. `wsd`: warmup-stable-decay, which keeps the peak
+    learning rate and ends with a linear decay"""
     warmup_fraction: Fraction = 0.01
     """the fraction of the budget used for warm-up"""
     final_fraction: Fraction = 0.0
     """the final learning rate, as a fraction of the peak learning rate"""
+    decay_fraction: Annotated[float, Field(gt=0, le=1)] = 0.2
+    """the fraction of the budget used for the decay, with `kind: wsd`"""
+
+    @model_validator(mode="after")
+    def _decay_fits(self) -> ScheduleSection:
+        if self.kind != "wsd" and self.decay_fraction != ScheduleSection.model_fields["decay_fraction"].default:
+            raise ValueError("decay_fraction: only with kind wsd")
+        if self.kind == "wsd" and self.warmup_fraction + self.decay_fraction > 1:
+            raise ValueError("warmup_fraction and decay_fraction add up to more than the whole budget")
+        return self

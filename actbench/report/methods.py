@@ -167,6 +167,8 @@ def _optimizer(run: Run) -> str:
     decay = f"a {schedule.kind} decay of the learning rate to {end}"
     if schedule.kind == "constant":
         decay = "a constant learning rate"
+    if schedule.kind == "wsd":
+        decay = f"a constant learning rate, with a linear decay to {end} in the last {schedule.decay_fraction * 100:g}%"
     if schedule.warmup_fraction:
         decay = f"a warm-up over {schedule.warmup_fraction * 100:g}% of training and then {decay}"
     return f"uses {name} ({', '.join(settings)}) in {run.info['hardware']['precision']}, with {decay}"

@@ -17,6 +17,7 @@ LATER_KEYS = (
     ("model", "pooling"),
     ("batch", "echo"),
     ("optimizer", "muon_momentum"),
+    ("schedule", "decay_fraction"),
 )
 LATER_OPTIONS = ("block", "ladder", "has_first_look", "quick")
 

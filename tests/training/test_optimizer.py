@@ -159,6 +159,18 @@ def test_a_schedule_decays_from_its_peak_to_its_final_fraction(kind, after_a_thi
         assert optimizer.param_groups[0]["lr"] == pytest.approx(0.01 * share)
 
 
+def test_warmup_stable_decay_keeps_the_peak_until_its_decay_begins():
+    optimizer = make_optimizer(rational(), section({}))
+    schedule = ScheduleSection(kind="wsd", warmup_fraction=0.1, decay_fraction=0.4, final_fraction=0.2)
+    for progress, share in ((0.05, 0.5), (0.1, 1.0), (0.4, 1.0), (0.6, 1.0), (0.7, 0.8), (1.0, 0.2)):
+        set_learning_rates(optimizer, schedule, progress)
+        assert optimizer.param_groups[0]["lr"] == pytest.approx(0.01 * share)
+    with pytest.raises(ValueError, match="only with kind wsd"):
+        ScheduleSection(kind="cosine", decay_fraction=0.4)
+    with pytest.raises(ValueError, match="more than the whole budget"):
+        ScheduleSection(kind="wsd", warmup_fraction=0.9)
+
+
 def test_settings_for_the_poolers_coefficients_are_refused(tiny_recipe):
     overrides = [{"slot": "pooler", "frozen": True}]
     model = {"activation_overrides": [{"slot": "pooler", "name": "raf"}]}

@@ -235,6 +235,7 @@ def _optimizer(recipe: Recipe) -> Settings:
         "gradient clipping": optimizer.clip_norm or "none",
         "schedule": schedule.kind,
         "warm-up (share of budget)": schedule.warmup_fraction,
+        "decay (share of budget)": schedule.decay_fraction if schedule.kind == "wsd" else None,
         "final learning rate (share of peak)": None if schedule.kind == "constant" else schedule.final_fraction,
     }
 

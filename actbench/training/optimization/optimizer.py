@@ -156,7 +156,8 @@ def _lr_factor(section: ScheduleSection, progress: float, *, decays: bool) -> fl
         return progress / warmup
     if section.kind == "constant" or not decays:
         return 1.0
-    decayed = min(1.0, (progress - warmup) / max(1e-12, 1 - warmup))
-    if section.kind == "linear":
+    decay_from = 1 - section.decay_fraction if section.kind == "wsd" else warmup
+    decayed = min(1.0, max(0.0, progress - decay_from) / max(1e-12, 1 - decay_from))
+    if section.kind in ("linear", "wsd"):
         return 1 - (1 - final) * decayed
     return final + (1 - final) * 0.5 * (1 + math.cos(math.pi * decayed))
