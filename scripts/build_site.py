@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[1]
 CONTENTS = {  # sidebar section -> its pages
     "Guides": [
         *("docs/tutorial", "docs/install", "docs/try", "docs/your-own-activation", "docs/swap"),
-        *("docs/verdict", "docs/python"),
+        *("docs/gpu", "docs/verdict", "docs/python"),
         *("docs/text", "docs/recipes", "docs/studies", "docs/tasks", "docs/runs", "docs/attention", "docs/scaling-out"),
     ],
     "Evidence": [

@@ -71,6 +71,8 @@ def _chosen_lrs(grid: Sequence[Run]) -> list[float]:
 
     The first is interpolated, as with `interpolate_grid`. The second is the grid point with the lowest loss.
     """
+    # The coefficients' learning rate is tuned afterwards, in runs that all have the same `optimizer.lr`.
+    grid = max(grouped(grid, lambda run: run.recipe.optimizer.activation).values(), key=len, default=[])
     losses: dict[float, float | None] = {run.recipe.optimizer.lr: None for run in grid if run.diverged}
     finite = {run.recipe.optimizer.lr: run.summary["validation_loss"] for run in grid if run.is_finished}
     if not finite or len(losses | finite) < 2:

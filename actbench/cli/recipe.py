@@ -11,7 +11,6 @@ import typer
 from actbench.cli.options import JsonOption, SetOption
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.errors import BadInput
-from actbench.files import user_path
 
 if TYPE_CHECKING:
     from actbench.config import Recipe
@@ -25,14 +24,15 @@ TO_START_FROM = {
         "nano/gpt": "A LLaMA-style GPT of 0.5 M parameters: a minute on a CPU",
         "femto/gpt-lasting": "The GPT of try's long runs: two minutes on a CPU",
         "polycom/moe-nano": "A small mixture of experts, for a CPU",
-        "ladder/13m": "A GPT of 13 M parameters, for a modest GPU",
+        "fineweb/13m": "A GPT of 13 M parameters on FineWeb-Edu, for a modest GPU",
+        "fineweb/124m": "The same at the size of GPT-2 small, for some hours on a GPU",
         "small/bert": "A BERT for some hours on a GPU",
-        "small/gpt": "A GPT the size of GPT-2 small, for some hours on a GPU",
         "raft/paper/pretrain-bert-raf": "RAFT's BERT with RAF, at the paper's size",
         "polycom/dense-paper": "PolyCom's dense model, at the paper's size",
         "polycom/moe-paper": "PolyCom's mixture of experts, at the paper's size",
     },
     "studies": {
+        "fineweb": "Your activation in GPTs of 13 M to 124 M parameters, for a GPU",
         "raft-glue": "RAFT's GLUE table with 100 training examples, for a laptop",
         "raft-paper": "The same at the paper's size, for a cluster",
         "polycom-zero-shot": "PolyCom's table of zero-shot tasks, for a laptop",
@@ -112,14 +112,12 @@ def show(
 
 def _size(recipe: Recipe) -> dict[str, Any] | None:
     """Computes the model's size; None if the tokenizer file that defines its vocabulary is missing."""
-    from actbench.data.tokens import tokenizer as tokenizing
     from actbench.nn.size import size
+    from actbench.training.runtime.footprint import known_vocabulary_size
 
-    vocabulary, file = recipe.tokenizer.vocab_size, recipe.tokenizer.file
-    if file is not None:
-        if not user_path(file).exists():
-            return None
-        vocabulary = tokenizing.vocabulary_size(tokenizing.load(Path(file), recipe.tokenizer.lowercase))
+    vocabulary = known_vocabulary_size(recipe.tokenizer)
+    if vocabulary is None:
+        return None
     return {"vocabulary": vocabulary, **size(recipe.model, vocabulary, recipe.batch.length)}
 
 

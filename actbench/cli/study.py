@@ -11,7 +11,7 @@ from functools import cached_property
 from itertools import chain
 from pathlib import Path
 from time import sleep
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -23,7 +23,7 @@ from actbench.cli.options import (
     launcher_options,
     shared_options,
 )
-from actbench.cli.output import print_json, print_rows, readable, terminal_width
+from actbench.cli.output import print_json, print_rows, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS, user_path
 from actbench.messages import each_warning_once, log
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from rich.text import Text
 
     from actbench.study import Changes, Graph, Outcome
-    from actbench.study.estimate import StudyCost
+    from actbench.study.estimate import Part, StudyCost
     from actbench.study.location import Location
     from actbench.study.status import Progress
 
@@ -47,7 +47,6 @@ URGENCY = {"running": 0, "failed": 1, "interrupted": 2}  # sort order of models,
 # "waiting" counts as ended: once nothing else is pending, a downstream job can only be waiting for a failed parent.
 ENDED = ("finished", "failed", "waiting")
 REFRESH_S = 2.0
-SUMMED: tuple[Literal["runs", "finished", "tokens", "disk_bytes"], ...] = ("runs", "finished", "tokens", "disk_bytes")
 
 OnlyOption = Annotated[
     list[str] | None,
@@ -82,8 +81,9 @@ class StudyOptions:
         list[str] | None,
         typer.Option(
             "--data",
-            metavar="NAME=DIR",
-            help="Path to a downstream job's data, as in glue=GLUE, zero-shot=eval or perplexity=texts.",
+            metavar="[NAME=]DIR",
+            help="The pre-training corpus: a folder of text or token files. With a name, a downstream job's data, "
+            "as in glue=GLUE, zero-shot=eval or perplexity=texts.",
         ),
     ] = None
     add: Annotated[
@@ -96,12 +96,13 @@ class StudyOptions:
     ] = field(default=None, kw_only=True)
 
     def changes(self) -> Changes:
-        """Parses --set, --data and --add. Raises BadInput for an item that is not NAME=DIR."""
+        """Parses --set, --data and --add. Raises BadInput for an item that is neither DIR nor NAME=DIR."""
         from actbench.study import Changes
+        from actbench.study.reading.changes import CORPUS
 
-        pairs = [text.partition("=") for text in self.data or []]
+        pairs = [(CORPUS, "=", text) if user_path(text).exists() else text.partition("=") for text in self.data or []]
         if wrong := ["".join(pair) for pair in pairs if not all(pair)]:
-            raise BadInput([Problem("expected NAME=DIR", f"--data {text}") for text in wrong])
+            raise BadInput([Problem("expected NAME=DIR, or a corpus folder", f"--data {text}") for text in wrong])
         data = {name: str(user_path(folder)) for name, _, folder in pairs}
         return Changes(tuple(self.keys or ()), data, tuple(self.add or ()))
 
@@ -271,37 +272,32 @@ def export(
 @shared_options
 def plan(
     study: StudyOptions,
-    jobs: Annotated[int, typer.Option(min=1, help="Number of parallel runs.")] = 1,
+    jobs: Annotated[int, typer.Option(min=1, help="Number of parallel runs, which share the cores or GPUs.")] = 1,
     *,
     only: OnlyOption = None,
     seeds: SeedsOption = None,
 ) -> None:
-    """Estimate a study's runs, tokens, time and disk space on this machine. Trains and downloads nothing.
+    """Estimate a study's tokens, FLOPs, memory, time and disk space. Trains and downloads nothing.
 
-    Example: actbench study plan findings --jobs 2
+    The time is for this machine, or for the GPU that --set hardware.peak_tflops describes.
+
+    Example: actbench study plan fineweb --add relu2 --set hardware.peak_tflops=989
     """
     from actbench.study import load_study, plan_graph
-    from actbench.study.estimate import estimate, needs_hub
+    from actbench.study.estimate import estimate
     from actbench.study.pairing import warn_of_few_seeds
     from actbench.study.run import check_memory
     from actbench.study.selection import select
 
     loaded = load_study(study.location.file, study.all_changes())
-    on_hub = [job for job in loaded.jobs if needs_hub(job.recipe)]
-    if on_hub and (only or seeds):
-        hint = "plan the whole study, or prepare its corpus first with: actbench data prepare"
-        raise BadInput(
-            Problem("needs the corpus, which is not downloaded yet", "--only" if only else "--seeds", hint=hint)
-        )
-    available = replace(loaded, jobs=[job for job in loaded.jobs if job not in on_hub])
-    graph = select(plan_graph(available, study.runs, downloads_tasks=False), only or (), seeds)
-    total = estimate(graph, jobs, on_hub)
+    graph = select(plan_graph(loaded, study.runs, for_estimate=True), only or (), seeds)
+    total = estimate(graph, jobs)
     if study.as_json:
         print_json(total)
     else:
         _print_estimate(total)
     sys.stdout.flush()  # so that the warning comes last
-    if seeds is None and not on_hub:
+    if seeds is None:
         warn_of_few_seeds(graph)
     try:
         check_memory(graph)
@@ -312,28 +308,47 @@ def plan(
 def _print_estimate(total: StudyCost) -> None:
     """Prints a row for each model's tuning, its pre-training, and each of its downstream jobs."""
     from actbench.analysis.cohorts import grouped
+    from actbench.study.estimate import PRETRAINING
 
     rows, notes = [], []
     for (model, job), parts in grouped(total["parts"], lambda part: (part["model"], part["job"])).items():
-        runs, finished, tokens, disk = (sum(part[key] for part in parts) for key in SUMMED)
-        seconds = [part["seconds"] for part in parts if part["seconds"] is not None]
-        minutes = f"{sum(seconds) / 60:,.1f}" if len(seconds) == len(parts) else "?"
+        runs, finished = sum(part["runs"] for part in parts), sum(part["finished"] for part in parts)
+        to_do = _costs(parts) if runs > finished else ["-"] * 5
+        rows.append([model, job, f"{finished}/{runs}", *to_do])
         epochs = max(part["epochs"] or 0 for part in parts)
-        to_do = (
-            [count(tokens) if tokens else "-", minutes, readable("disk_bytes", disk)] if runs > finished else ["-"] * 3
-        )
-        rows.append([model, job, f"{finished}/{runs}", f"{epochs:.3g}" if epochs else "-", *to_do])
-        if epochs > 1:
+        if epochs > 1 and job == PRETRAINING:
             notes.append(f"The corpus of {model} repeats: a run trains for {epochs:.3g} epochs.")
-    print_rows(["model", "job", "done", "epochs", "tokens", "min", "disk"], rows)
+    print_rows(["model", "job", "done", "tokens", "FLOPs", "memory", "time", "disk"], rows)
     to_do = [
         f"{total['tokens']:,} tokens",
+        f"{_flops(total['flops'])} FLOPs",
         _training_time(total["hours"]),
-        f"{readable('disk_bytes', total['disk_bytes'])} of disk",
+        f"{_size(total['disk_bytes'])} of disk",
     ]
     summary = f"{plural(total['runs'], 'run')}, {total['finished']} of them finished. To do: {', '.join(to_do)}."
     width = terminal_width()
-    print("\n".join(["", *wrapped(summary, width), *bullets([*dict.fromkeys(notes), *total["basis"]], width)]))
+    print("\n".join(["", *wrapped(summary, width), *bullets([*notes, *total["basis"]], width)]))
+
+
+def _costs(parts: list[Part]) -> list[str]:
+    """Formats the parts' total tokens and FLOPs, the memory of one run, and their total time and disk space."""
+    from actbench.study.estimate import wall_seconds
+
+    tokens, seconds = sum(part["tokens"] for part in parts), wall_seconds(parts)
+    of_pretraining = ["-"] * 3
+    if tokens:
+        memory = max(part["memory_bytes"] for part in parts)
+        of_pretraining = [count(tokens), _flops(sum(part["flops"] for part in parts)), _size(memory)]
+    disk = sum(part["disk_bytes"] for part in parts)
+    return [*of_pretraining, "?" if seconds is None else duration(seconds), _size(disk)]
+
+
+def _flops(flops: float) -> str:
+    return f"{flops:.1e}".replace("e+", "e") if flops else "0"
+
+
+def _size(n_bytes: int) -> str:
+    return f"{n_bytes / 1e9:,.1f} GB" if n_bytes >= 1e8 else f"{n_bytes / 1e6:,.0f} MB"
 
 
 def _training_time(hours: float | None) -> str:
@@ -387,6 +402,7 @@ def _watch(graph: Graph) -> list[Progress]:
 
     with Live(console=Console(file=sys.__stdout__), auto_refresh=False) as live:
         while True:
+            graph = graph.extended()
             groups = status_by_node(graph)
             live.update(_screen(groups, live.console.width), refresh=True)
             lines = list(chain(*groups))

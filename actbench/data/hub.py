@@ -51,10 +51,10 @@ def download(dataset: str, pattern: str, hint: str) -> Path:
         raise unusable(error, dataset, None, "", hint) from error
 
 
-def tokenizer_path(file: str) -> Path:
+def tokenizer_path(file: str, *, downloads: bool = True) -> Path:
     """Returns the path that `tokenizer.file` names. For hf:ID or hf:ID@REVISION, downloads that model's tokenizer.
 
-    Offline, uses a cached copy. Raises BadInput if there is no such copy, or no such model.
+    Offline, or without `downloads`, uses a cached copy. Raises BadInput if there is no such copy, or no such model.
     """
     if not file.startswith("hf:"):
         return Path(file)
@@ -67,9 +67,19 @@ def tokenizer_path(file: str) -> Path:
     files = ["tokenizer.json", "vocab.json", "merges.txt", "vocab.txt", "tokenizer.model", *NAMED_IN, *NUMBERED_IN]
     disable_progress_bars()  # the library shows them even for cached files
     try:
-        return Path(snapshot_download(name, revision=revision or None, allow_patterns=files, etag_timeout=TIMEOUT_S))
+        options: dict[str, Any] = {"etag_timeout": TIMEOUT_S, "local_files_only": not downloads}
+        return Path(snapshot_download(name, revision=revision or None, allow_patterns=files, **options))
     except Exception as error:
         raise unusable(error, file, revision, "tokenizer.file", "name a tokenizer's file or folder") from error
+
+
+def is_downloaded(file: str) -> bool:
+    """Whether the tokenizer that `tokenizer.file` names needs no download. Makes no network request."""
+    try:
+        tokenizer_path(file, downloads=False)
+    except BadInput:
+        return False
+    return True
 
 
 def hub_source(corpus: HubCorpus, eos_strings: Sequence[str] = ()) -> Source:

@@ -55,14 +55,16 @@ def check_authors_data(graph: Graph) -> None:
     parents = {(run.info["recipe"]["name"], tokens_hash(run)): run for run in runs if run.kind == "pretrain"}
 
     problems = []
-    for node in {(node.model, _corpus_hash(node.plan), node.follow_ups): node for node in graph.nodes}.values():
-        planned = list(_of_pretraining(node.plan))
-        if parent := parents.get((node.model, _corpus_hash(node.plan))):
-            for follow_up in node.follow_ups:
-                planned += _of_follow_up(follow_up, node.plan, parent)
+    plans = [(node, node.plan) for node in graph.nodes if isinstance(node.plan, Plan | ImportPlan)]
+    distinct = {(node.model, _corpus_hash(plan), node.follow_ups): plan for node, plan in plans}
+    for (model, corpus_hash, follow_ups), plan in distinct.items():
+        planned = list(_of_pretraining(plan))
+        if parent := parents.get((model, corpus_hash)):
+            for follow_up in follow_ups:
+                planned += _of_follow_up(follow_up, plan, parent)
         for dataset, digest in planned:
-            if digest not in authors.get((node.model, dataset), {digest}):
-                problems.append(f"{dataset} of {node.model} differs from the author's")
+            if digest not in authors.get((model, dataset), {digest}):
+                problems.append(f"{dataset} of {model} differs from the author's")
     if problems:
         remedy = "put the author's files where the study and its recipes expect them"
         if any(map(versions_of, runs)):

@@ -1,46 +1,44 @@
-"""Estimates the tokens, hours and disk space that a study still needs, from the timings of finished runs.
+"""Estimates the tokens, FLOPs, memory, hours and disk space that a study still needs.
 
+Times come from similar finished runs if there are any, and otherwise from a run's FLOPs and the device's peak FLOP/s.
 A node is one pre-training run with its downstream jobs (`follow_ups`), such as fine-tuning or evaluation.
 """
 
-import math
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from statistics import fmean, median
 from typing import NamedTuple, TypedDict
 
-from actbench.config import Recipe
-from actbench.config.corpus import HubCorpus
 from actbench.config.placement import short_name
-from actbench.data.hub import was_opened
-from actbench.data.tokens.packing import needs_download
 from actbench.store import Run, environment
 from actbench.store.index import records
 from actbench.store.schema import Environment
 from actbench.study.follow_ups import ExpectedRun, FollowUp, expected_runs
 from actbench.study.graph import Graph
-from actbench.study.labels import follow_up_titles
-from actbench.study.node import Node
-from actbench.study.reading.jobs import Job
+from actbench.study.node import Node, TunedNode
 from actbench.study.retraining import retraining_notes
+from actbench.study.sketch import Sketch
 from actbench.study.status import Progress, status_by_node
+from actbench.study.tasks import AnyPlan
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.identity import name_prefix
-from actbench.training.plan import Plan
-from actbench.training.runtime.footprint import parameters as count_parameters
+from actbench.training.runtime import footprint
+from actbench.training.runtime.machine import visible_gpus
+from actbench.training.runtime.peak import measured_peak
 
-BYTES_PER_PARAMETER = 16  # the weights, and the checkpoint's weights and two moments, in fp32
-BYTES_PER_WEIGHT = 4
 SMALL_RUN_BYTES = 400_000  # the files of a fine-tuning or evaluation run
 SAME_SIZE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
-ON_HUB = "not downloaded"
-# The sources of a time estimate, from most to least reliable.
+MFU = 0.3  # the share of a device's peak FLOP/s that training is assumed to reach
+TUNING, PRETRAINING, SHORTER = "tuning", "pre-training", "shorter runs"
+MEASURED, OTHER_ACTIVATION, UNKNOWN = "measured", "measured with another activation", "unknown"
+# The sources of a time from finished runs, from most to least reliable.
 ESTIMATE_SOURCES = {
-    "measured": "based on this machine's finished runs with the same model size and activation.",
-    "measured with another activation": "based on this machine's finished runs with the same model size.",
-    "unknown": "no comparable run has finished on this machine. Finish a short run, then plan again.",
-    ON_HUB: "the corpus is on the hub, so the number of epochs is not known yet. study run downloads it.",
+    MEASURED: "based on this machine's finished runs with the same model size and activation.",
+    OTHER_ACTIVATION: "based on this machine's finished runs with the same model size.",
+    UNKNOWN: "no comparable downstream job has finished on this machine.",
 }
+FROM_PEAK = "peak FLOP/s"
 
 
 class Work(NamedTuple):
@@ -57,7 +55,7 @@ class Work(NamedTuple):
 class Timing(NamedTuple):
     """A finished run's time on this machine.
 
-    For pre-training, `seconds` is per token. On a CPU, it is multiplied by the number of threads.
+    For pre-training, `seconds` is per token. It is multiplied by the number of devices and, on a CPU, of threads.
     """
 
     work: Work
@@ -72,14 +70,16 @@ class Part(TypedDict):
     title: str
     label: str
     model: str
-    job: str  # "tuning", "pre-training", or the title of a downstream job
-    epochs: float | None  # over the pre-training corpus; None if the corpus is not available yet
+    job: str  # TUNING, PRETRAINING, SHORTER, or the title of a downstream job
+    epochs: float | None  # over the pre-training corpus; None if its size is not known yet
     state: str
     runs: int
     finished: int
     tokens: int
-    seconds: float | None  # None without a comparable finished run
-    once_seconds: float  # the part of `seconds` that comes from a wall-clock budget (`budget.minutes`)
+    flops: float
+    memory_bytes: int  # of each of the run's devices
+    seconds: float | None  # with one run at a time; None for a downstream job without a comparable finished run
+    parallel: int  # how many such runs proceed at that speed at once
     disk_bytes: int
     basis: str  # the source of the estimate
 
@@ -90,34 +90,41 @@ class StudyCost(TypedDict):
     runs: int
     finished: int
     tokens: int
-    disk_bytes: int
+    flops: float
+    disk_bytes: int  # includes the cache of a corpus that is not tokenised yet
     jobs: int
     hours: float | None  # None if the time of a part is unknown
     basis: list[str]  # sentences that explain the sources of the estimates, and why any runs are trained again
     parts: list[Part]
 
 
-def estimate(graph: Graph, jobs: int = 1, on_hub: Sequence[Job] = ()) -> StudyCost:
-    """Estimates the remaining cost of the study when `jobs` runs train at a time.
-
-    `on_hub` holds the runs that are missing from `graph` because their corpus has not been downloaded.
-    """
+def estimate(graph: Graph, jobs: int = 1) -> StudyCost:
+    """Estimates the remaining cost of the study when `jobs` runs train at a time."""
     timings = _timings(graph.runs)
     groups = status_by_node(graph)  # one for each node, and a last one if the study has approximation fits
     parts: list[Part] = []
-    for node, (pretraining, *downstream) in zip(graph.nodes, groups[: len(graph.nodes)], strict=True):
-        job = "tuning" if node.run.id in graph.tuning_ids else "pre-training"
-        parts.append(
-            {**_pretraining(node, pretraining, timings), "model": node.model, "job": job, "epochs": _epochs(node)}
-        )
-        for follow_up, progress in zip(node.follow_ups, downstream, strict=True):
-            parts.append({**_follow_up(node, follow_up, progress, timings), "model": node.model})
-    parts += _without_corpus(on_hub)
+    for plan in graph.tuning_to_come:
+        waiting = Progress(name_prefix(plan.recipe), "waiting", 0, plan.recipe.total_steps)
+        parts.append({**_pretraining(Node(plan), waiting, timings, jobs), "job": TUNING})
+    for node, (progress, *downstream) in zip(graph.nodes, groups[: len(graph.nodes)], strict=True):
+        part = _pretraining(node, progress, timings, jobs)
+        if node.run.id in graph.tuning_ids:
+            part["job"] = TUNING
+        elif node.shortens:
+            part["model"], part["job"] = node.shortens.model, SHORTER
+        parts.append(part)
+        for follow_up, of_job in zip(node.follow_ups, downstream, strict=True):
+            parts.append(_follow_up(node, follow_up, of_job, timings, jobs))
     sizes = {node.model: node.parameters for node in graph.nodes}
-    parts.sort(key=lambda part: sizes.get(part["model"], math.inf))
-    used = {part["basis"] for part in parts}
-    basis = [f"{name}: {meaning}" for name, meaning in ESTIMATE_SOURCES.items() if name in used]
-    basis += retraining_notes(graph)
+    parts.sort(key=lambda part: (sizes[part["model"]], part["model"], part["job"] != TUNING))
+
+    sketches = [node.plan for node in graph.nodes if isinstance(node.plan, Sketch)]
+    corpora = {each.recipe.model_dump_json(include={"corpus", "tokenizer"}): each for each in sketches}
+    cache_bytes = sum(each.cache_bytes for each in corpora.values())
+    basis = [*_time_notes(graph, parts), *_data_notes(sketches, cache_bytes), *retraining_notes(graph)]
+    grids = [node.grid for node in graph.nodes if isinstance(node, TunedNode) and node.is_waiting]
+    if any(grid.lrs and grid.extensions for grid in grids):
+        basis.append("If a best learning rate is at an end of its grid, the grid is extended. That is not counted.")
     if graph.study.approximation is not None:
         (fits,) = groups[-1]
         if fits.state != "finished":
@@ -125,136 +132,164 @@ def estimate(graph: Graph, jobs: int = 1, on_hub: Sequence[Job] = ()) -> StudyCo
                 f"{fits.done} of {fits.total} function-approximation fits are finished; the rest run one at a time "
                 "after training, and are not counted above."
             )
+    seconds = wall_seconds(parts)
     return {
         "runs": sum(part["runs"] for part in parts),
         "finished": sum(part["finished"] for part in parts),
         "tokens": sum(part["tokens"] for part in parts),
-        "disk_bytes": sum(part["disk_bytes"] for part in parts),
+        "flops": sum(part["flops"] for part in parts),
+        "disk_bytes": cache_bytes + sum(part["disk_bytes"] for part in parts),
         "jobs": jobs,
-        "hours": _hours(parts, jobs),
-        "basis": basis,
+        "hours": None if seconds is None else seconds / 3600,
+        "basis": list(dict.fromkeys(basis)),
         "parts": parts,
     }
 
 
-def needs_hub(recipe: Recipe) -> bool:
-    """Whether planning the recipe's run would download its corpus."""
-    if recipe.corpus.source == "mixture":
-        return any(isinstance(part, HubCorpus) and not was_opened(part) for part in recipe.corpus.parts)
-    return needs_download(recipe)
+def wall_seconds(parts: Sequence[Part]) -> float | None:
+    """Returns the time of these parts with their parallel jobs, or None if the time of any part is unknown."""
+    total = longest = 0.0
+    for part in parts:
+        if part["seconds"] is None:
+            return None
+        total += part["seconds"] / part["parallel"]
+        longest = max(longest, part["seconds"])
+    return max(total, longest)
 
 
-def _without_corpus(jobs: Sequence[Job]) -> Iterator[Part]:
-    """Yields estimates from the recipes alone, for runs whose corpus has not been downloaded.
-
-    A run's name depends on the hash of its tokens. Without the corpus, finished runs therefore cannot be recognised,
-    and every run counts as still to do.
-    """
-    titles = follow_up_titles(follow_up for job in jobs for follow_up in job.follow_ups)
-    tuning = {}
-    for job in jobs:
-        if job.points:  # the job has a grid search
-            for recipe in (job.recipe, *job.points):
-                tuning[recipe.model_dump_json(exclude={"seed"})] = recipe
-    planned = [("tuning", recipe) for recipe in tuning.values()]
-    planned += [("pre-training", job.recipe) for job in jobs]
-    for name, recipe in planned:
-        part = _part(Progress(name_prefix(recipe), "to do", 0, recipe.total_steps), runs=1, finished=0)
-        tokens = (recipe.total_steps or 0) * recipe.tokens_per_step
-        disk = BYTES_PER_PARAMETER * count_parameters(recipe)
-        yield {
-            **part,
-            "model": recipe.name,
-            "job": name,
-            "tokens": tokens,
-            "disk_bytes": disk,
-            "seconds": None,
-            "basis": ON_HUB,
-        }
-    for job in jobs:
-        for follow_up in job.follow_ups:
-            n_runs = len(expected_runs(follow_up, job.recipe))
-            part = _part(Progress(titles[follow_up], "waiting", 0, n_runs), runs=n_runs, finished=0)
-            yield {
-                **part,
-                "model": job.recipe.name,
-                "disk_bytes": n_runs * SMALL_RUN_BYTES,
-                "seconds": None,
-                "basis": ON_HUB,
-            }
+def _time_notes(graph: Graph, parts: Sequence[Part]) -> Iterator[str]:
+    used = {part["basis"] for part in parts}
+    yield from (f"{name}: {meaning}" for name, meaning in ESTIMATE_SOURCES.items() if name in used)
+    from_peak = {part["model"] for part in parts if part["basis"] == FROM_PEAK}
+    for plan in (node.plan for node in graph.nodes if node.model in from_peak):
+        rate = f"Times assume a model FLOPs utilisation (MFU) of {MFU:.0%} of {_peak_flops(plan) / 1e12:.3g} TFLOP/s"
+        if _stated_tflops(plan):
+            yield f"{rate}, as hardware.peak_tflops states, and that each job has its own GPUs."
+        else:
+            here = f"measured on this machine's {'CPU' if plan.hardware.device == 'cpu' else 'GPU'}"
+            yield f"{rate}, {here}. --set hardware.peak_tflops=989 plans for an H100."
 
 
-def _epochs(node: Node) -> float | None:
+def _data_notes(sketches: Sequence[Sketch], cache_bytes: int) -> Iterator[str]:
+    if sketches:
+        tokenising = f" Its cache takes up to {cache_bytes / 1e9:,.1f} GB of that disk space." if cache_bytes else ""
+        yield f"The corpus has not been read yet, and the time for that is not counted.{tokenising}"
+    for tokenizer in {each.recipe.tokenizer for each in sketches}:
+        if footprint.known_vocabulary_size(tokenizer) is None:
+            assumed = f"its vocabulary is assumed to have tokenizer.vocab_size = {tokenizer.vocab_size:,} tokens"
+            yield f"The tokenizer {tokenizer.file} is not on this machine, so {assumed}."
+
+
+def _epochs(plan: AnyPlan) -> float | None:
     """Returns the number of epochs over the run's corpus. For a mixture, this is the maximum over its parts."""
-    if not isinstance(node.plan, Plan):
+    if isinstance(plan, ImportPlan) or plan.recipe.total_steps is None:
         return None
-    facts = node.plan.facts()
+    tokens = plan.recipe.total_steps * plan.recipe.tokens_per_step
+    if isinstance(plan, Sketch):
+        return tokens / plan.training_tokens if plan.training_tokens else None
+    facts = plan.facts()
     if mixture := facts.get("mixture"):
         return max(part["epochs"] for part in mixture.values())
-    return facts["tokens"] / facts["training_tokens_available"] if facts["tokens"] else None
+    return tokens / facts["training_tokens_available"]
 
 
-def _hours(parts: Sequence[Part], jobs: int) -> float | None:
-    """Returns the total time in hours, or None if the time of any part is unknown.
-
-    Parallel jobs share the cores, so they save time only on runs with a budget in minutes.
-    """
-    seconds = [part["seconds"] for part in parts if part["seconds"] is not None]
-    if len(seconds) < len(parts):
-        return None
-    budgeted = sum(part["once_seconds"] for part in parts)
-    return (sum(seconds) - budgeted + budgeted / jobs) / 3600
-
-
-def _part(progress: Progress, runs: int, finished: int) -> Part:
+def _part(node: Node, progress: Progress, job: str, runs: int, finished: int) -> Part:
     """Returns a Part with no remaining cost, for the caller to fill in."""
     return {
         "title": progress.title,
         "label": progress.label,
-        "model": "",
-        "job": progress.title.strip(),
+        "model": node.model,
+        "job": job,
         "epochs": None,
         "state": progress.state,
         "runs": runs,
         "finished": finished,
         "tokens": 0,
+        "flops": 0.0,
+        "memory_bytes": 0,
         "seconds": 0.0,
-        "once_seconds": 0.0,
+        "parallel": 1,
         "disk_bytes": 0,
         "basis": "finished",
     }
 
 
-def _pretraining(node: Node, progress: Progress, timings: Sequence[Timing]) -> Part:
-    if progress.state == "finished":
-        return _part(progress, runs=1, finished=1)
-    part = _part(progress, runs=1, finished=0)
-    recipe, parameters = node.plan.recipe, node.plan.model["parameters"]
-    if isinstance(node.plan, ImportPlan):
-        return {**part, "disk_bytes": BYTES_PER_WEIGHT * parameters, "basis": "imported as it is"}
-    part["disk_bytes"] = BYTES_PER_PARAMETER * parameters
-    per_token, basis = _seconds(node, timings, ExpectedRun("pretrain"))
-    if recipe.budget.minutes is not None:
-        seconds = 60 * recipe.budget.minutes
-        tokens = int(seconds / per_token) if per_token else 0
-        return {**part, "tokens": tokens, "seconds": seconds, "once_seconds": seconds, "basis": "its budget"}
-    tokens = ((recipe.total_steps or 0) - progress.done) * recipe.tokens_per_step
-    return {**part, "tokens": tokens, "seconds": None if per_token is None else tokens * per_token, "basis": basis}
+def _pretraining(node: Node, progress: Progress, timings: Sequence[Timing], jobs: int) -> Part:
+    plan, recipe = node.plan, node.plan.recipe
+    part = _part(node, progress, PRETRAINING, runs=1, finished=int(progress.state == "finished"))
+    part["epochs"] = _epochs(plan)
+    if part["finished"]:
+        return part
+    if isinstance(plan, ImportPlan):
+        return {**part, "disk_bytes": footprint.WEIGHT_BYTES * node.parameters, "basis": "imported as it is"}
+
+    per_token, part["basis"] = _seconds(node, timings, ExpectedRun("pretrain"))
+    is_elsewhere = per_token is None and _stated_tflops(plan) is not None
+    if per_token is None:
+        devices = recipe.hardware.processes if is_elsewhere or plan.hardware.device == "cuda" else 1
+        per_token, part["basis"] = plan.model["flops_per_token"] / (MFU * _peak_flops(plan) * devices), FROM_PEAK
+    if recipe.budget.minutes is None:
+        tokens = ((recipe.total_steps or 0) - progress.done) * recipe.tokens_per_step
+        part["seconds"] = tokens * per_token
+        part["parallel"] = jobs if is_elsewhere else _parallel(plan, recipe.hardware.devices, jobs)
+    else:
+        tokens = int(60 * recipe.budget.minutes / per_token)
+        part["seconds"], part["parallel"] = 60 * recipe.budget.minutes, jobs
+
+    if is_elsewhere and plan.hardware.device != "cuda":
+        memory = footprint.memory_bytes(recipe, "bf16")
+    else:
+        oom_splits = footprint.oom_splits_that_fit(recipe, plan.hardware)
+        memory = footprint.memory_bytes(recipe, plan.hardware.precision, oom_splits, plan.hardware.device)
+    return {
+        **part,
+        "tokens": tokens,
+        "flops": tokens * plan.model["flops_per_token"],
+        "memory_bytes": int(memory),
+        "disk_bytes": footprint.STORED_BYTES * node.parameters,
+    }
 
 
-def _follow_up(node: Node, follow_up: FollowUp, progress: Progress, timings: Sequence[Timing]) -> Part:
+def _follow_up(node: Node, follow_up: FollowUp, progress: Progress, timings: Sequence[Timing], jobs: int) -> Part:
     expected = expected_runs(follow_up, node.plan.recipe)
-    part = _part(progress, runs=len(expected), finished=progress.done)
+    part = _part(node, progress, progress.title.strip(), runs=len(expected), finished=progress.done)
     to_do = len(expected) - progress.done
     if not to_do:
         return part
     times, sources = zip(*(_seconds(node, timings, run) for run in dict.fromkeys(expected)), strict=True)
     size = SMALL_RUN_BYTES
     if follow_up.keeps_weights:
-        size += BYTES_PER_WEIGHT * node.plan.model["parameters"]
-    seconds = None if None in times else to_do * fmean(times)
-    least_reliable = max(sources, key=list(ESTIMATE_SOURCES).index)  # the least reliable is listed last
-    return {**part, "seconds": seconds, "disk_bytes": to_do * size, "basis": least_reliable}
+        size += footprint.WEIGHT_BYTES * node.parameters
+    return {
+        **part,
+        "seconds": None if None in times else to_do * fmean(times),
+        "parallel": _parallel(node.plan, 1, jobs),
+        "disk_bytes": to_do * size,
+        "basis": max(sources, key=list(ESTIMATE_SOURCES).index),  # the least reliable is listed last
+    }
+
+
+def _parallel(plan: AnyPlan, devices: int, jobs: int) -> int:
+    """Returns how many jobs get their own GPUs on this machine. Jobs that share a GPU, or the cores, save no time."""
+    return max(1, min(jobs, len(visible_gpus()) // devices)) if plan.hardware.device == "cuda" else 1
+
+
+def _stated_tflops(plan: AnyPlan) -> float | None:
+    stated = plan.recipe.hardware.peak_tflops
+    return None if stated == "measured" else stated
+
+
+def _peak_flops(plan: AnyPlan) -> float:
+    """Returns the peak FLOP/s of one GPU, or of all cores."""
+    if stated := _stated_tflops(plan):
+        return stated * 1e12
+    # On a CPU, bf16 can multiply matrices many times faster, but the rest of a step gains nothing from it.
+    return _measured_flops("fp32" if plan.hardware.device == "cpu" else plan.hardware.precision, plan.hardware.device)
+
+
+@cache
+def _measured_flops(precision: str, device: str) -> float:
+    return measured_peak(precision, device).flops
 
 
 def _timings(runs: Path) -> list[Timing]:
@@ -275,7 +310,7 @@ def _timing(run: Run) -> Timing:
     hardware = run.info["hardware"]
     seconds = run.summary["seconds"]
     if run.kind == "pretrain":
-        seconds /= run.summary["tokens"]
+        seconds *= hardware.get("devices", 1) * hardware.get("nodes", 1) / run.summary["tokens"]
     if hardware["device"] == "cpu":
         seconds *= hardware.get("threads", 1)
     settings = run.info["finetune"] if run.kind == "finetune" else {}
@@ -293,11 +328,14 @@ def _seconds(node: Node, timings: Sequence[Timing], run: ExpectedRun) -> tuple[f
     same_work = [timing for timing in timings if timing.work == work]
     same_size = [timing for timing in same_work if abs(timing.flops_per_token / flops - 1) < SAME_SIZE]
     if not same_size:
-        return None, "unknown"
+        return None, UNKNOWN
     same_activation = [timing for timing in same_size if timing.activation == node.activation]
-    threads = hardware.threads if hardware.device == "cpu" else 1
-    basis = "measured" if same_activation else "measured with another activation"
-    return median(timing.seconds for timing in same_activation or same_size) / threads, basis
+    seconds = median(timing.seconds for timing in same_activation or same_size)
+    if hardware.device == "cpu":
+        seconds /= hardware.threads
+    elif run.kind == "pretrain":
+        seconds /= hardware.processes
+    return seconds, MEASURED if same_activation else OTHER_ACTIVATION
 
 
 def _work(device: str, kind: str, task: str | None, settings: Mapping[str, object]) -> Work:

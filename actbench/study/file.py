@@ -32,6 +32,7 @@ from actbench.study.reading.changes import (
     apply_changes,
     ignored_keys,
     problems_of_ignored,
+    with_corpus,
 )
 from actbench.study.reading.claimed import Problems
 from actbench.study.reading.jobs import Draft, Job
@@ -76,7 +77,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
         jobs.append([])
         key = f"experiments.{i}"
         try:
-            base = _base_recipe(experiment, source, key, path)
+            base = with_corpus(_base_recipe(experiment, source, key, path), experiment, changes)
             base = merge(replace(base, data=with_code_beside(base.data, path)), recipe_changes)
         except BadInput as error:
             problems += error.problems

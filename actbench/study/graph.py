@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from glob import glob
+from itertools import cycle, islice
 from pathlib import Path
 
 from actbench.analysis.claims import PlannedMean
@@ -38,7 +39,7 @@ from actbench.study.follow_ups import (
     plan_follow_up,
     reads_hub,
 )
-from actbench.study.grid import Grid
+from actbench.study.grid import Grid, LearningRates, Search, split_grid, with_values
 from actbench.study.labels import follow_up_titles, planned_labels
 from actbench.study.launchers.shared_code import code_key, keys_worth_sharing
 from actbench.study.node import ExtrapolatedNode, Node, ShorterNode, TunedNode
@@ -46,12 +47,14 @@ from actbench.study.reading.changes import Changes
 from actbench.study.reading.snapshot import Snapshot
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
-from actbench.study.tasks import Task, plan_run
+from actbench.study.sketch import Sketch, is_slow_to_plan, placeholder, sketch
+from actbench.study.tasks import AnyPlan, Task, plan_run
 from actbench.training.activation_checks import check_comparable
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
 
-MAX_EXTENSIONS = 6  # learning rates added to a grid; with steps of 2x, they reach 64 times beyond its end
+MAX_EXTENSIONS = 6  # values added to each learning rate's grid; with steps of 2x, they reach 64 times beyond its end
+NodeKey = tuple[tuple[Path, ...], tuple[object, ...]]  # the folders of a run's points, and the learning rates to search
 
 
 @dataclass(frozen=True)
@@ -84,8 +87,14 @@ class Graph:
     @property
     def grids(self) -> list[list[Run]]:
         """The tuning runs of each grid whose best point is known."""
-        tuned = [node for node in self.nodes if isinstance(node, TunedNode) and node.best is not None]
+        tuned = [node for node in self.nodes if isinstance(node, TunedNode) and not node.is_waiting]
         return [[Run(folder) for folder in grid] for grid in dict.fromkeys(node.tuning_runs for node in tuned)]
+
+    @property
+    def tuning_to_come(self) -> list[AnyPlan]:
+        """A stand-in for each tuning run that is certain to be trained, but has no node until earlier ones end."""
+        searches = {id(search): search for node in self.nodes for search in node.searches}  # shared among seeds
+        return [plan for search in searches.values() for plan in search.to_come]
 
     def compared(self, runs: Iterable[Run]) -> list[Run]:
         """Returns the runs that take part in comparisons: all but tuning runs and the baseline's shorter runs."""
@@ -131,69 +140,62 @@ class Graph:
     def extended(self) -> Graph:
         """Returns the graph updated with the results of its finished tuning runs.
 
-        A grid that is extended gets new learning rates, each with a tuning run. Two more kinds of run are planned here,
-        because they depend on a grid's result: runs at an interpolated or extrapolated learning rate, and the
-        baseline's shorter runs.
+        This adds the next tuning runs of each grid search, gives the other runs their tuned or extrapolated learning
+        rates, and adds the baseline's shorter runs.
         """
+        searches: dict[str, Search] = {}
+
+        def tuned(node: TunedNode) -> TunedNode:
+            key = node.grid.key
+            if key not in searches:
+                searches[key] = node.grid.search(self._with_lrs) if node.is_waiting else node.search
+            search = searches[key]
+            if node.is_waiting and search.lrs is not None:
+                node = replace(node, plan=self._with_lrs(node.points[search.point], search.lrs))
+            return replace(node, search=search)
+
         nodes: list[Node] = []
-        tuning_nodes: dict[Path, Node] = {}
         for node in self.nodes:
-            tuning_plans: list[Plan | ImportPlan] = []
             if isinstance(node, TunedNode):
-                node, tuning_plans = self._with_grid_results(node)
+                nodes.append(tuned(node))
             elif isinstance(node, ExtrapolatedNode):
-                node, tuning_plans = self._with_extrapolated_lr(node)
-            tuning_nodes |= {plan.folder: Node((plan,), ()) for plan in tuning_plans}
-            if not node.shortens:
+                nodes.append(self._extrapolated(replace(node, smaller=tuple(map(tuned, node.smaller)))))
+            elif not node.shortens and node.run.id not in self.tuning_ids:
                 nodes.append(node)
-        return replace(self, nodes=(*tuning_nodes.values(), *nodes, *self._shorter_nodes(nodes)))
+        tuning = {plan.folder: Node(plan) for search in searches.values() for plan in search.tried}
+        return replace(self, nodes=(*tuning.values(), *nodes, *self._shorter_nodes(nodes)))
 
-    def _with_grid_results(self, node: TunedNode) -> tuple[TunedNode, list[Plan | ImportPlan]]:
-        """Extends and interpolates the node's grid. Returns the updated node and the plans of the added tuning runs."""
-        tuning_plans = []
-        while (lr := node.grid.next_lr()) is not None:
-            plan = self._with_lr(node.plan, lr)
-            tuning_plan = self.replanned(plan, _for_tuning(plan.recipe))
-            tuning_plans.append(tuning_plan)
-            node = replace(node, plans=(*node.plans, plan), grid=node.grid.with_point(lr, tuning_plan.folder))
-        if node.at_vertex is None and (lr := node.grid.vertex()) is not None:
-            node = replace(node, at_vertex=self._with_lr(node.plan, lr))
-        return node, tuning_plans
+    def _extrapolated(self, node: ExtrapolatedNode) -> ExtrapolatedNode:
+        """Extrapolates each of the node's learning rates, once the smaller models are tuned."""
+        if node.is_waiting:
+            return node
+        by_key: dict[str, dict[int, float]] = {}
+        for smaller in node.smaller:
+            for key, lr in (smaller.search.lrs or {}).items():
+                by_key.setdefault(key, {})[smaller.parameters] = lr
+        lrs = {key: extrapolated_lr(by_size, node.parameters) for key, by_size in by_key.items()}
+        return replace(node, plan=self._with_lrs(node.plan, lrs))
 
-    def _with_extrapolated_lr(self, node: ExtrapolatedNode) -> tuple[ExtrapolatedNode, list[Plan | ImportPlan]]:
-        """Extrapolates the node's learning rate once the smaller models are tuned.
-
-        Returns the updated node and the plans of the tuning runs that were added to the smaller models' grids.
-        """
-        updated = [self._with_grid_results(each) for each in node.smaller]
-        node = replace(node, smaller=tuple(each for each, _ in updated))
-        if all(each.best is not None for each in node.smaller):
-            lrs = {each.parameters: each.plan.recipe.optimizer.lr for each in node.smaller}
-            plan = self._with_lr(node.plan, extrapolated_lr(lrs, node.parameters))
-            node = replace(node, plans=(plan,), has_lr=True)
-        return node, [plan for _, plans in updated for plan in plans]
-
-    def replanned(self, plan: Plan | ImportPlan, recipe: Recipe) -> Plan | ImportPlan:
+    def replanned(self, plan: AnyPlan, recipe: Recipe) -> AnyPlan:
         """Adapts a plan to another recipe with the same data and model size.
 
         The result identifies the run, but is not used for training: each task makes its own plan.
         """
         if isinstance(plan, ImportPlan):
             return plan
+        if isinstance(plan, Sketch):
+            return replace(plan, recipe=recipe, folder=placeholder(recipe, self.runs))
         return replace(plan, recipe=recipe, folder=folder_of(recipe, self.runs, plan.tokens, plan.set_facts))
 
-    def _with_lr(self, plan: Plan | ImportPlan, lr: float) -> Plan | ImportPlan:
-        optimizer = plan.recipe.optimizer.model_copy(update={"lr": lr})
-        return self.replanned(plan, plan.recipe.model_copy(update={"optimizer": optimizer}))
+    def _with_lrs(self, plan: AnyPlan, lrs: LearningRates) -> AnyPlan:
+        return self.replanned(plan, with_values(plan.recipe, lrs))
 
     def _shorter_nodes(self, nodes: Sequence[Node]) -> Iterator[Node]:
         if not self.study.exchange_rate:
             return
-        candidates = [node for node in nodes if node.run.id not in self.tuning_ids]
-        for model_nodes in grouped(candidates, lambda node: node.model).values():
+        for model_nodes in grouped(nodes, lambda node: node.model).values():
             for node in _baseline_nodes(model_nodes, self.study.baseline):
-                plans = tuple(self.replanned(plan, shortened(plan.recipe)) for plan in node.all_plans)
-                yield ShorterNode(plans, (), full=node)
+                yield ShorterNode(self.replanned(node.plan, shortened(node.plan.recipe)), full=node)
 
     def follow_up_runs(self, node: Node, follow_up: FollowUp) -> list[Run]:
         """Returns the runs of a finished node's downstream job. Raises BadInput if the job's data cannot be read."""
@@ -203,7 +205,7 @@ class Graph:
         """All runs whose names are known. A downstream job's runs are known only once their parent is finished."""
         runs: dict[str, Run] = {}  # two downstream jobs may share a run, and two tuned nodes may choose the same run
         for node in self.nodes:
-            if node.best is None:
+            if node.is_waiting:
                 continue
             run = node.run
             runs[run.id] = run
@@ -218,7 +220,7 @@ class Graph:
 
     def failed(self) -> dict[str, str]:
         """The reason for each failure, by run id. A diverged tuning run does not count if another point was chosen."""
-        decided = {folder for node in self.nodes if node.best is not None for folder in node.tuning_runs}
+        decided = {folder for node in self.nodes if not node.is_waiting for folder in node.tuning_runs}
         return {run.id: run.failure for run in self.known() if run.status == "failed" and run.folder not in decided}
 
     def next_tasks(self, node: Node, *, retry: bool) -> list[Task]:
@@ -231,7 +233,7 @@ class Graph:
             return not run.is_finished and (retry or run.status != "failed")
 
         run = node.run
-        if node.best is None or (run.id in self.tuning_ids and run.diverged):
+        if node.is_waiting or (run.id in self.tuning_ids and run.diverged):
             return []
         if not run.is_finished:
             verb = "import" if isinstance(node.plan, ImportPlan) else "pretrain"
@@ -250,44 +252,47 @@ def open_study(path: Path, runs: Path, *, changes: Changes | None = None) -> Gra
     return plan_graph(load_study(path, changes), runs)
 
 
-def plan_graph(loaded: LoadedStudy, runs: Path, *, downloads_tasks: bool = True) -> Graph:
+def plan_graph(loaded: LoadedStudy, runs: Path, *, for_estimate: bool = False) -> Graph:
     """Prepares every run's tokens and every downstream job's data, and returns the study's graph.
 
     Raises BadInput listing everything that cannot run here. Shared data is prepared once. If the hub is unreachable, no
-    further requests are made. With `downloads_tasks=False`, task data from the hub is neither downloaded nor checked.
+    further requests are made. `for_estimate` downloads nothing and reads no large corpus for the first time: the runs
+    on such data get a Sketch in place of a plan.
     """
     with filtered(Once()), listing_once():
-        return _plan_graph(loaded, runs, downloads_tasks)
+        return _plan_graph(loaded, runs, for_estimate)
 
 
-def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph:
+def _plan_graph(loaded: LoadedStudy, runs: Path, for_estimate: bool) -> Graph:
     graph = Graph(loaded.study, (), runs, added=loaded.added, file=loaded.file, snapshot=loaded.snapshot)
-    nodes: dict[tuple[Path, ...], Node] = {}  # by the folders of its plans
+    nodes: dict[NodeKey, Node] = {}
     problems: list[Problem] = []
-    prepared: dict[str, Plan | ImportPlan] = {}
+    prepared: dict[str, AnyPlan] = {}
     checked: set[str] = set()
-    across_sizes: list[tuple[Path, ...]] = []  # the keys of the nodes with `extrapolate_grid`
+    across_sizes: list[NodeKey] = []  # the keys of the nodes with `extrapolate_grid`
     for warning in loaded.warnings:
         log.warning(warning)
 
-    def prepare(recipe: Recipe) -> Plan | ImportPlan:
+    def prepare(recipe: Recipe) -> AnyPlan:
         key = _preparation_key(recipe)
         if key not in prepared:
-            prepared[key] = plan_run(recipe, runs)
+            is_sketch = for_estimate and is_slow_to_plan(recipe, runs)
+            prepared[key] = sketch(recipe, runs) if is_sketch else plan_run(recipe, runs)
         return graph.replanned(prepared[key], recipe)
 
     for job in loaded.jobs:
-        recipe, points = job.recipe, (job.recipe, *job.points)
+        recipe = job.recipe
+        points, lrs = split_grid([recipe, *job.points])
         data_key = f"{_preparation_key(recipe)} {job.places}"
         if data_key not in checked:
             checked.add(data_key)
             for follow_up, (place, key) in zip(job.follow_ups, job.places, strict=True):
-                if downloads_tasks or not reads_hub(follow_up):
+                if not (for_estimate and reads_hub(follow_up)):
                     problems += _missing_data(follow_up, recipe, place, key)
         try:
             plans = [prepare(point) for point in points]
             tuning_plans = [prepare(_for_tuning(point)) for point in points] if job.points else []
-            if not any(Run(plan.folder).is_finished for plan in plans):
+            if not any(Run(plan.folder).is_finished for plan in (*plans, *tuning_plans)):
                 check_comparable(recipe.model)
         except Unreachable:
             raise
@@ -297,40 +302,36 @@ def _plan_graph(loaded: LoadedStudy, runs: Path, downloads_tasks: bool) -> Graph
         if recipe.hardware.nodes > 1 and not Run(plans[0].folder).is_finished:
             hint = "train this run by torchrun or srun; the study then finds it finished"
             problems.append(Problem("a study gives each run one node", key="hardware.nodes", hint=hint))
-        for plan in tuning_plans:
-            nodes.setdefault((plan.folder,), Node((plan,), ()))
-        folders = tuple(plan.folder for plan in plans)
-        others = nodes[folders].follow_ups if folders in nodes else ()
+        node_key = (tuple(plan.folder for plan in plans), tuple(lrs.items()))
+        others = nodes[node_key].follow_ups if node_key in nodes else ()
         possible = (follow_up for follow_up in job.follow_ups if expected_runs(follow_up, recipe))
         follow_ups = tuple(dict.fromkeys([*others, *possible]))
         if tuning_plans:
-            grid = Grid(
-                tuning_runs=tuple(plan.folder for plan in tuning_plans),
-                lrs=tuple(point.optimizer.lr for point in points),
-                extensions=MAX_EXTENSIONS if job.extend_grid else 0,
-                interpolates=job.interpolate_grid,
-            )
-            nodes[folders] = TunedNode(tuple(plans), follow_ups, grid)
+            grid = Grid(tuple(tuning_plans), lrs, MAX_EXTENSIONS if job.extend_grid else 0, job.interpolate_grid)
+            nodes[node_key] = TunedNode(plans[0], follow_ups, points=tuple(plans), grid=grid)
             if job.extrapolate_grid:
-                across_sizes.append(folders)
+                across_sizes.append(node_key)
         else:
-            nodes[folders] = Node(tuple(plans), follow_ups)
+            nodes[node_key] = Node(plans[0], follow_ups)
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     _extrapolate_largest(nodes, across_sizes)
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
-        announce(follow_up, runs, [node.plans[0].recipe for node in nodes.values() if follow_up in node.follow_ups])
-    first_plans = [node.plans[0] for node in nodes.values()]
-    shared_code = keys_worth_sharing([plan for plan in first_plans if isinstance(plan, Plan)])
+        announce(follow_up, runs, [node.plan.recipe for node in nodes.values() if follow_up in node.follow_ups])
+    grids = {node.grid.key: node.grid for node in nodes.values() if isinstance(node, TunedNode)}
+    listed = [node.plan for node in nodes.values()]
+    for grid in grids.values():
+        listed += islice(cycle(grid.points), grid.n_runs)  # learning rates do not change the compiled code
+    shared_code = keys_worth_sharing([plan for plan in listed if isinstance(plan, Plan)])
     return replace(graph, nodes=tuple(nodes.values()), shared_code=shared_code).extended()
 
 
-def _extrapolate_largest(nodes: dict[tuple[Path, ...], Node], keys: Sequence[tuple[Path, ...]]) -> None:
+def _extrapolate_largest(nodes: dict[NodeKey, Node], keys: Sequence[NodeKey]) -> None:
     """In each group of nodes that differ only in size, replaces the largest model's tuning by extrapolation."""
     tuned = {key: node for key in keys if isinstance(node := nodes[key], TunedNode)}
 
-    def setup(key: tuple[Path, ...]) -> str:
-        return size_independent_key(flat(tuned[key].plans[0].recipe.model_dump(mode="json")))
+    def setup(key: NodeKey) -> str:
+        return size_independent_key(flat(tuned[key].plan.recipe.model_dump(mode="json")))
 
     for size_keys in grouped(tuned, setup).values():
         *smaller, largest = sorted(size_keys, key=lambda key: tuned[key].parameters)
@@ -339,9 +340,7 @@ def _extrapolate_largest(nodes: dict[tuple[Path, ...], Node], keys: Sequence[tup
             hint = "add an axis such as model.d_model, model.d_ff: [[32, 128], [64, 256], [128, 512]]"
             raise BadInput(Problem(message, key="extrapolate_grid", hint=hint))
         node = tuned[largest]
-        nodes[largest] = ExtrapolatedNode(node.plans[:1], node.follow_ups, tuple(tuned[key] for key in smaller))
-        for folder in node.tuning_runs:
-            nodes.pop((folder,), None)
+        nodes[largest] = ExtrapolatedNode(node.plan, node.follow_ups, smaller=tuple(tuned[key] for key in smaller))
 
 
 def _baseline_nodes(nodes: Sequence[Node], baseline: str) -> list[Node]:

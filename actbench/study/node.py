@@ -1,36 +1,50 @@
 """The pre-training runs of a study: listed in its file, chosen by a grid search, or shorter runs of the baseline."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from actbench.config.placement import short_name
 from actbench.store import Run
 from actbench.study.follow_ups import FollowUp
-from actbench.study.grid import Grid
-from actbench.training.hf.import_model import ImportPlan
-from actbench.training.plan import Plan
+from actbench.study.grid import Grid, Search
+from actbench.study.tasks import AnyPlan
 
 
 @dataclass(frozen=True)
 class Node:
     """A node of a study's job graph: one pre-training run or published checkpoint, with its downstream jobs.
 
-    A plan is a resolved run configuration with its output folder. The base class has a single plan. In the subclasses,
-    `plans` has one for each grid point, and tuning runs choose among them. A tuning run is a Node too.
+    A plan is a resolved run configuration with its output folder. While the node waits for tuning runs, its plan is a
+    stand-in with other learning rates. `Graph.extended` replaces it. A tuning run is a Node too.
     """
 
-    plans: tuple[Plan | ImportPlan, ...]
-    follow_ups: tuple[FollowUp, ...]
+    plan: AnyPlan
+    follow_ups: tuple[FollowUp, ...] = ()
 
     @property
-    def tuning_runs(self) -> tuple[Path, ...]:
-        """The folders of the tuning runs that must end before the node's plan is known."""
+    def searches(self) -> tuple[Search, ...]:
+        """The grid searches that decide the node's plan."""
         return ()
 
     @property
+    def tuning_runs(self) -> tuple[Path, ...]:
+        """The folders of those searches' runs, as far as they are named."""
+        return tuple(plan.folder for search in self.searches for plan in search.tried)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the tuning runs have yet to decide the node's plan."""
+        return any(search.lrs is None for search in self.searches)
+
+    @property
     def best(self) -> int | None:
-        """The index of the chosen plan; None while the tuning runs have not decided it."""
-        return 0
+        return None if self.is_waiting else 0
+
+    @property
+    def plans(self) -> tuple[AnyPlan, ...]:
+        return (self.plan,)
+
+    all_plans = plans
 
     @property
     def shortens(self) -> Node | None:
@@ -38,99 +52,57 @@ class Node:
         return None
 
     @property
-    def all_plans(self) -> tuple[Plan | ImportPlan, ...]:
-        """Every plan that the node may end up training."""
-        return self.plans
-
-    @property
-    def plan(self) -> Plan | ImportPlan:
-        """The run's plan. While tuning runs are pending, this is the plan of the first grid point."""
-        return self.plans[self.best or 0]
-
-    @property
     def run(self) -> Run:
         """The node's run, in its current state."""
         return Run(self.plan.folder)
 
-    def has_run(self, run_id: str) -> bool:
-        """Whether `run_id` belongs to one of the node's candidate plans."""
-        return any(plan.folder.name == run_id for plan in self.all_plans)
-
     @property
     def activation(self) -> str:
-        return short_name(self.plans[0].recipe.model.activation_name)
+        return short_name(self.plan.recipe.model.activation_name)
 
     @property
     def model(self) -> str:
-        return self.plans[0].recipe.name
+        return self.plan.recipe.name
 
     @property
     def parameters(self) -> int:
-        return self.plans[0].model["parameters"]
+        return self.plan.model["parameters"]
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class TunedNode(Node):
-    """A run at the best point of a grid or, if `at_vertex` is set, at an interpolated learning rate."""
+    """A run with the settings that a grid search chooses. `points` are the grid's points with the run's own seed."""
 
+    points: tuple[AnyPlan, ...]
     grid: Grid
-    at_vertex: Plan | ImportPlan | None = None
+    search: Search = field(default_factory=Search)
 
     @property
-    def tuning_runs(self) -> tuple[Path, ...]:
-        return self.grid.tuning_runs
-
-    @property
-    def best(self) -> int | None:
-        return self.grid.best
-
-    @property
-    def all_plans(self) -> tuple[Plan | ImportPlan, ...]:
-        return self.plans if self.at_vertex is None else (*self.plans, self.at_vertex)
-
-    @property
-    def plan(self) -> Plan | ImportPlan:
-        return self.at_vertex or super().plan
+    def searches(self) -> tuple[Search, ...]:
+        return (self.search,)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class ExtrapolatedNode(Node):
-    """A run whose learning rate is extrapolated from the tuned learning rates of the `smaller` models."""
+    """A run whose learning rates are extrapolated from the tuned learning rates of the `smaller` models."""
 
     smaller: tuple[TunedNode, ...]
-    has_lr: bool = False  # while False, the plan has the grid's first learning rate as a placeholder
 
     @property
-    def tuning_runs(self) -> tuple[Path, ...]:
-        return tuple(folder for node in self.smaller for folder in node.tuning_runs)
-
-    @property
-    def best(self) -> int | None:
-        return 0 if self.has_lr else None
+    def searches(self) -> tuple[Search, ...]:
+        return tuple(node.search for node in self.smaller)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class ShorterNode(Node):
-    """The run of the node `full`, repeated with a smaller budget.
-
-    It has one plan for each plan of `full`, and uses the grid point that `full` uses.
-    """
+    """The run of the node `full`, repeated with a smaller budget."""
 
     full: Node
 
     @property
-    def tuning_runs(self) -> tuple[Path, ...]:
-        return self.full.tuning_runs
-
-    @property
-    def best(self) -> int | None:
-        return self.full.best
+    def searches(self) -> tuple[Search, ...]:
+        return self.full.searches
 
     @property
     def shortens(self) -> Node:
         return self.full
-
-    @property
-    def plan(self) -> Plan | ImportPlan:
-        folders = [plan.folder for plan in self.full.all_plans]
-        return self.plans[folders.index(self.full.plan.folder)]

@@ -19,6 +19,7 @@ from actbench.store import Run
 from actbench.study.follow_ups import FollowUp
 from actbench.study.graph import Graph
 from actbench.study.node import Node
+from actbench.study.sketch import Sketch
 from actbench.study.tasks import Task
 from actbench.training.plan import Plan
 
@@ -97,6 +98,6 @@ def _precision_key(node: Node) -> str:
     return f"{recipe.name} {recipe.model.d_model} {recipe.budget} {recipe.hardware}"
 
 
-def _plans(graph: Graph) -> list[Plan]:
+def _plans(graph: Graph) -> list[Plan | Sketch]:
     plans = [node.plan for node in graph.nodes]
-    return [plan for plan in plans if isinstance(plan, Plan)]
+    return [plan for plan in plans if isinstance(plan, Plan | Sketch)]

@@ -18,7 +18,7 @@ from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
-from actbench.config.optimizer import LR_KEY
+from actbench.config.optimizer import LR_KEY, LR_KEYS
 from actbench.config.placement import activation_in_label, short_name
 from actbench.errors import BadInput, unknown_name_hint
 from actbench.files import why_no_folder
@@ -221,13 +221,13 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
         elif "." not in name or "," in name:
             yield f"{key}.grid.{name}", "each entry of a grid must name exactly one setting", "such as optimizer.lr"
 
-    lrs = set(map(str, experiment.grid.get(LR_KEY, ())))  # as text: an invalid value may be an unhashable list
+    # The values are compared as text, because an invalid value may be an unhashable list.
+    fewest = min((len(set(map(str, values))) for values in experiment.grid.values()), default=0)
+    has_other_keys = not experiment.grid.keys() <= set(LR_KEYS)
     hint = f"as in grid: {{{LR_KEY}: [2e-3, 4e-3, 8e-3]}}"
-    if experiment.interpolate_grid and (len(experiment.grid) > 1 or len(lrs) < 3):
-        yield f"{key}.interpolate_grid", f"needs a grid with three values of {LR_KEY} or more, and no other key", hint
-    for option in ("extend_grid", "extrapolate_grid"):
-        if getattr(experiment, option) and (len(experiment.grid) > 1 or len(lrs) < 2):
-            yield f"{key}.{option}", f"needs a grid with several values of {LR_KEY}, and no other key", hint
+    for option, needed in (("interpolate_grid", 3), ("extend_grid", 2), ("extrapolate_grid", 2)):
+        if getattr(experiment, option) and (has_other_keys or fewest < needed):
+            yield f"{key}.{option}", f"needs a grid of learning rates only, with {needed} values or more of each", hint
     if experiment.grid and experiment.recipe.startswith(PREFIX):
         yield f"{key}.grid", "a published model is not trained, so there is nothing to tune", "leave it out"
 

@@ -23,11 +23,11 @@ def retraining_notes(graph: Graph) -> list[str]:
 
     Runs that have the same activation and differ in the same keys share one note.
     """
-    study_folders = {plan.folder for node in graph.nodes for plan in node.all_plans}
+    study_folders = {node.plan.folder for node in graph.nodes}
     counts: Counter[tuple[str, tuple[str, ...], bool]] = Counter()
     for node in graph.nodes:
         plan = node.plan
-        if not isinstance(plan, Plan) or node.run.is_finished:
+        if not isinstance(plan, Plan) or node.is_waiting or node.run.is_finished:
             continue
         others = set(graph.runs.glob(f"{escape(name_prefix(plan.recipe))}-{HASH}")) - study_folders
         differences = [keys for folder in sorted(others) if (keys := _differing_keys(plan.recipe, Run(folder)))]

@@ -23,7 +23,6 @@ from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.report.page import StudyText
 from actbench.report.tables.table import Table
-from actbench.store import Run
 from actbench.store.atomic import write_json
 from actbench.study.authors_data import check_authors_data
 from actbench.study.early import verdicts_decided_by, verdicts_of_model
@@ -40,7 +39,6 @@ from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.schema import Study
 from actbench.study.selection import select
 from actbench.study.tasks import Task, TaskResult
-from actbench.training.plan import Plan
 from actbench.training.runtime.footprint import check_model_fits
 from actbench.training.runtime.signals import interruptible
 
@@ -76,9 +74,8 @@ class Stated(Section):
 def check_memory(graph: Graph) -> None:
     """Raises BadInput if the model of an unfinished pre-training run cannot be trained on this machine."""
     for node in graph.nodes:
-        for plan in node.plans:
-            if isinstance(plan, Plan) and not Run(plan.folder).is_finished:
-                check_model_fits(plan.recipe, plan.hardware, plan.model["parameters"])
+        if node.plan.recipe.corpus.source != "checkpoint" and not node.run.is_finished:
+            check_model_fits(node.plan.recipe, node.plan.hardware, node.parameters)
 
 
 def run_study(

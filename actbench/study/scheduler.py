@@ -16,7 +16,7 @@ from actbench.report.numbers import duration, plural
 from actbench.store import Run, claim
 from actbench.study.graph import Graph
 from actbench.study.node import Node
-from actbench.study.pace import Pace, size_of
+from actbench.study.pace import Pace
 from actbench.study.pairing import PrecisionReferences
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.plan import Plan
@@ -69,7 +69,7 @@ class Scheduler:
         self.warned: set[tuple[str, str]] = set()
         self.graph, self.retry, self.on_progress = graph, retry, on_progress
         self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
-        self.pace = Pace(jobs or 1)
+        self.pace = Pace()
         self.submitted: dict[str, int | None] = {}  # maps a run's id to the value of `_failed_at` at submission
         self.under_way: dict[str, Task] = {}  # the tasks that were submitted and have not yet ended, by run id
         self.tuning: set[str] = set()  # the ids of the tuning runs in `under_way`
@@ -87,9 +87,9 @@ class Scheduler:
         tasks = self._new_tasks(node for node in nodes if not node.tuning_runs)
         self.tuning = self.submitted.keys() & self.graph.tuning_ids
         tasks += self._after_tuning()
-        self.total = len(tasks)
+        self.total = len(tasks) + len(self.graph.tuning_to_come)
         for node in nodes:
-            is_waiting = bool(node.tuning_runs and self.tuning) or node.best is None
+            is_waiting = bool(node.tuning_runs and self.tuning) or node.is_waiting
             if is_waiting or node.run.id in self.submitted:
                 self.total += len(node.follow_ups)
             if is_waiting:
@@ -109,14 +109,16 @@ class Scheduler:
             summary = self._record_failure(runs, result.reason or "it ended without a result")
         else:
             summary = "; ".join(filter(None, [_summary(runs), result.reason]))
-        self.on_progress(TaskEnded(task, self.done, self.total, summary, has_failed, *self._time_left(task)))
+        if result.seconds is not None and not has_failed and not runs[0].imported:
+            self.pace.add(task, runs[0], result.seconds)
+        self.on_progress(TaskEnded(task, self.done, self.total, summary, has_failed, *self._time_left()))
         run_id = task.parent or task.run_ids[0]
         if run_id in self.tuning:
             self.tuning.remove(run_id)
             return self._after_tuning()
         if task.follow_up is not None and not task.follow_up.keeps_weights:
             return []
-        tasks = self._new_tasks(node for node in self.graph.nodes if node.has_run(run_id))
+        tasks = self._new_tasks(node for node in self.graph.nodes if node.run.id == run_id)
         if task.follow_up is not None:  # these are transfer tests, which were not counted
             self.total += len(tasks)
         return tasks
@@ -128,7 +130,7 @@ class Scheduler:
         nodes = [node for node in self.graph.nodes if node.model == task.recipe.name]
         return None if any(node.run.id in self.under_way for node in nodes) else task.recipe.name
 
-    def _time_left(self, ended: Task) -> tuple[float | None, int]:
+    def _time_left(self) -> tuple[float | None, int]:
         """Returns the estimated seconds left, and the number of downstream jobs that this estimate leaves out.
 
         Downstream jobs come after pre-training and may take seconds or hours, so the two kinds of task are timed
@@ -136,36 +138,29 @@ class Scheduler:
         """
         if self.jobs is None:
             return None, 0
-        pretrainings = [size_of(task.recipe) for task in self.under_way.values() if task.recipe]
-        if self.tuning:
-            pretrainings += [size_of(node.plans[0].recipe) for node in self.graph.nodes if node.tuning_runs]
-        n_follow_ups = max(0, self.total - self.done - len(pretrainings))
-        if ended.recipe is None:
-            if pretrainings:
-                return None, 0
-            self.pace.sizes.append(1)
-            return self.pace.seconds_for([1] * n_follow_ups), 0
-        has_compiled = ended.shares_code and self.done <= self.jobs  # most of the time so far went into compiling
-        if has_compiled or not pretrainings:
-            self.pace = Pace(self.jobs)
-            return None, 0
-        self.pace.sizes.append(size_of(ended.recipe))
-        return self.pace.seconds_for(pretrainings), n_follow_ups
+        plans = self.graph.tuning_to_come
+        for node in self.graph.nodes:
+            if node.run.id in self.under_way or (self.tuning and node.tuning_runs):
+                plans.append(node.plan)
+        n_follow_ups = max(0, self.total - self.done - len(plans))
+        if plans:
+            return self.pace.seconds_of_runs(plans, self.jobs), n_follow_ups
+        return self.pace.seconds_of_follow_ups(n_follow_ups, self.jobs), 0
 
     def _after_tuning(self) -> list[Task]:
         """Returns the tasks that follow the tuning runs, or an empty list if a tuning run has not yet ended.
 
-        If a grid is extended, the tasks are its new tuning runs. Otherwise they are the runs that waited for tuning.
+        If a grid search goes on, the tasks are its new tuning runs. Otherwise they are the runs that waited for tuning.
         """
         if self.tuning:
             return []
-        known = self.graph.tuning_ids
+        known, n_counted = self.graph.tuning_ids, len(self.graph.tuning_to_come)
         self.graph = self.graph.extended()
         added = self.graph.tuning_ids - known
         tasks = self._new_tasks(node for node in self.graph.nodes if node.run.id in added)
+        self.total += len(tasks) + len(self.graph.tuning_to_come) - n_counted
         if tasks:
             self.tuning = {task.run_ids[0] for task in tasks}
-            self.total += len(tasks)
             return tasks
         return self._new_tasks(node for node in self.graph.nodes if node.tuning_runs)
 

@@ -34,17 +34,18 @@ class Experiment(Section):
     512]]`"""
     grid: dict[str, Annotated[list[Any], Field(min_length=1)]] = Field(default_factory=dict)
     """a grid search, done separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. Every combination
-    is trained on one extra seed, and the lowest validation loss wins. Not for keys that change what the loss measures:
-    corpus, tokenizer, validation, sequence length and masking"""
+    is trained on one extra seed, and the lowest validation loss wins. The coefficients' learning rate is
+    [searched afterwards](studies.md#two-learning-rates). Not for keys that change what the loss measures: corpus,
+    tokenizer, validation, sequence length and masking"""
     extend_grid: bool = False
     """while an activation's best `optimizer.lr` is at an end of its grid, adds one more learning rate beyond that
     end"""
     interpolate_grid: bool = False
     """trains [between the grid's learning rates](statistics.md#tuned-learning-rates), at the vertex of the parabola
-    through the best `optimizer.lr` and its two neighbours"""
+    through the best learning rate and its two neighbours"""
     extrapolate_grid: bool = False
-    """skips tuning for the largest model. Each activation's `optimizer.lr` is [extrapolated](studies.md#model-sizes)
-    from its best values in the smaller models"""
+    """skips tuning for the largest model. Each activation's learning rates are [extrapolated](studies.md#model-sizes)
+    from their best values in the smaller models"""
     follow_ups: Several[FollowUp] = ()
     """[downstream jobs](#downstream-jobs) for each pre-trained model: fine-tuning, evaluation and analysis"""
 

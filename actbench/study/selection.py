@@ -41,10 +41,8 @@ def select(graph: Graph, names: Collection[str], seeds: int | None = None) -> Gr
         nodes = [node for node in nodes if node.activation in kept.get(node.model, ())]
     if not nodes:
         raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))
-    folders = {folder for node in nodes for folder in node.tuning_runs}
-    tuning_nodes = [node for node in graph.nodes if node.plan.folder in folders]
     study = graph.study.model_copy(update={"approximation": None})
-    return replace(graph, study=study, nodes=(*tuning_nodes, *nodes)).extended()
+    return replace(graph, study=study, nodes=tuple(nodes)).extended()
 
 
 def _with_first_seeds(nodes: list[Node], count: int) -> list[Node]:
@@ -71,7 +69,7 @@ def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str],
     texts = {text for follow_up in follow_ups if follow_up.suite == TEXTS for text in follow_up.task_names}
     tasks -= texts & models  # a model may be named after an evaluation corpus
     known = activations | models | tasks
-    in_recipes = {node.plans[0].recipe.model.activation_name for node in nodes}
+    in_recipes = {node.plan.recipe.model.activation_name for node in nodes}
     wanted = set()
     for name in names:
         wanted.add(name if name in known else short_name(activation_in_label(as_named_in_runs(name, in_recipes))))

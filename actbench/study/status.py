@@ -48,7 +48,7 @@ def status_by_node(graph: Graph) -> list[list[Progress]]:
     labels = run_labels({node.run.id: node.plan.recipe for node in graph.nodes})
     for node in graph.nodes:
         label = labels[node.run.id]
-        if node.best is None:
+        if node.is_waiting:
             line = Progress(node.run.id.rpartition("-")[0], "waiting", 0, node.plan.recipe.total_steps, label=label)
         else:
             line = _pretraining(node.run, node.plan.recipe, label)

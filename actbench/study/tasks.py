@@ -4,7 +4,7 @@ import logging
 import time
 import traceback
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from actbench.config import Recipe
@@ -14,6 +14,7 @@ from actbench.messages import NOTICE, copying_warnings, log, muted, only_from
 from actbench.store import Run
 from actbench.store.schema import HardwareRecord
 from actbench.study.follow_ups import FollowUp, plan_follow_up
+from actbench.study.sketch import Sketch
 from actbench.training.finetuning.plan import FinetunePlan
 from actbench.training.hf.import_model import ImportPlan, import_model, plan_import
 from actbench.training.plan import Plan, plan
@@ -21,6 +22,7 @@ from actbench.training.runtime.machine import keep_freed_memory
 
 MAX_REASON = 2000  # characters
 POLL_S = 1.0  # polling interval while another process holds a run
+AnyPlan = Plan | ImportPlan | Sketch
 
 
 @dataclass(frozen=True)
@@ -47,6 +49,7 @@ class TaskResult:
     where: str = ""  # where to read more, as in "see logs/pretrain.log"
     again: bool = False  # the job did not fail, but the task must be submitted again
     warnings: tuple[str, ...] = ()  # passed on to the user, who does not see the job's log
+    seconds: float | None = field(default=None, compare=False)  # from launch to end, if the launcher knows them
 
     @property
     def reason(self) -> str:

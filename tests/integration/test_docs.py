@@ -125,7 +125,7 @@ def shrink_study(path, seed=0):
         if "recall" in experiment["recipe"]:
             experiment["axes"] |= {"corpus.pairs": [8], "corpus.examples": [64]}
         experiment["grid"] = {key: values[:1] for key, values in experiment.get("grid", {}).items()}
-        experiment["extend_grid"] = experiment["interpolate_grid"] = False
+        experiment |= dict.fromkeys(("extend_grid", "interpolate_grid", "extrapolate_grid"), False)
         experiment["follow_ups"] = [
             {**each, "settings": {"train_size": 8, "epochs": 1}} if "finetune" in each else {**each, "corpus": "papers"}
             for each in experiment.get("follow_ups", ())

@@ -15,7 +15,6 @@ from actbench.messages import log, sent_to
 from actbench.store import Run, claim, list_runs
 from actbench.study import tasks
 from actbench.study.estimate import estimate
-from actbench.study.launchers.local import LocalLauncher
 from actbench.study.scheduler import TaskEnded, _summary
 from actbench.study.selection import select
 from actbench.study.tasks import TaskResult
@@ -240,9 +239,9 @@ def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study
         file = study_file(name=name, experiments=[tuned])
         assert not carry_out(file).failed
         (node,) = (node for node in planned(file).nodes if node.tuning_runs)
-        tried = sorted(plan.recipe.optimizer.lr for plan in node.plans)
+        tried = sorted(plan.recipe.optimizer.lr for plan in node.search.tried)
         assert len(tried) > 2 and node.run.status == "finished"
-        assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.grid.extensions
+        assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or len(tried) == 2 + node.grid.extensions
 
 
 @pytest.mark.slow
@@ -257,42 +256,6 @@ def test_the_runs_train_at_the_vertex_of_the_grid_and_the_report_says_so(tiny_re
     vertex = rates[1] * 200 ** ((low - high) / (2 * (low - 2 * middle + high)))
     assert full.recipe.optimizer.lr == shorter.recipe.optimizer.lr == pytest.approx(vertex, rel=5e-3)
     assert f">{full.recipe.optimizer.lr}<" in report.read_text(encoding="utf-8")
-
-
-def times_left(path, runs, jobs, clock_readings):
-    """The ends of a study's progress lines."""
-    launcher, messages = LocalLauncher(runs, None, jobs=jobs), []
-    launcher.outcome = lambda job: tasks.perform(job.task, runs)
-    with mock.patch("actbench.study.pace.time") as clock:
-        clock.monotonic.side_effect = clock_readings
-        carry_out(path, launcher, messages)
-    return [message.partition("; ")[2] for message in messages if message.startswith("[")]
-
-
-@pytest.mark.slow
-def test_progress_lines_say_how_long_is_left(study, no_report, tmp_path):
-    """Four tasks of a minute each, two at a time."""
-    path = study(experiment("gpt.yaml", ["gelu"], seeds=range(4)))
-    endings = times_left(path, tmp_path / "runs", 2, [0, 60, 60, 120, 120])
-    assert endings == ["about 1.5 min left", "about 60 s left", "about 30 s left", ""]
-
-
-@pytest.mark.slow
-def test_the_time_left_goes_by_the_runs_lengths_and_times_follow_ups_apart(study, no_report, tmp_path):
-    """A step takes ten seconds, and a follow-up twelve. The first run is too short to tell."""
-    path = study({"recipe": "gpt.yaml", "axes": {"budget.steps": [1, 8, 2]}, "follow_ups": [PERPLEXITY]})
-    endings = times_left(path, tmp_path / "runs", 1, [0, 90, 110, 122, 134])
-    assert endings == ["", "about 20 s left, then 3 downstream jobs", "", "about 24 s left", "about 12 s left", ""]
-
-
-@pytest.mark.slow
-def test_the_time_left_goes_by_the_models_sizes(study, no_report, tmp_path):
-    """Every run has the same tokens, and the first takes 50 seconds."""
-    path = study({"recipe": "gpt.yaml", "axes": {"name, model.n_layers": [["deep", 8], ["shallow", 1]]}})
-    deep, shallow = sorted((node.parameters for node in planned(path).nodes), reverse=True)
-    assert deep > 2 * shallow
-    endings = times_left(path, tmp_path / "runs", 1, [0, 50, 60])
-    assert endings == [f"about {50 * shallow / deep:.0f} s left", ""]
 
 
 @pytest.mark.slow

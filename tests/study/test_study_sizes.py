@@ -119,4 +119,3 @@ def test_a_grid_over_the_coefficients_learning_rate_trains_gelu_once(study_file)
 
     grid = {"optimizer.activation.lr": [1e-3, 1e-2, 1e-1]}
     assert n_tuning_runs(grid) == {("tiny-gpt", "raf"): 3}
-    assert n_tuning_runs({**grid, "optimizer.lr": [1e-3, 2e-3]}) == {("tiny-gpt", "gelu"): 2, ("tiny-gpt", "raf"): 6}

@@ -35,6 +35,7 @@ def test_a_plan_counts_runs_tokens_and_bytes_and_trains_nothing(path):
     plan = json.loads(command("study", "plan", path, "--json").stdout)
     assert (plan["runs"], plan["finished"], plan["tokens"], plan["hours"]) == (8, 0, 2 * STEPS * TOKENS_PER_STEP, None)
     assert plan["parts"][0]["disk_bytes"] == 16 * planned(path).nodes[0].plan.model["parameters"]
+    assert plan["parts"][0]["seconds"] > 0 and plan["parts"][1]["seconds"] is None, "nothing says what a job takes"
     assert "unknown time" in command("study", "plan", path).stdout and not Path("runs").exists()
     assert "none of its runs is finished" in command("study", "report", path, check=2).stderr
 
@@ -56,7 +57,7 @@ def test_a_plan_goes_by_what_like_runs_took_on_this_machine(path):
     info["environment"]["processor"] = "another"
     write_json(node.run.folder / "run.json", info)
     reseal(node.run)
-    assert estimate(study)["parts"][3]["seconds"] is None
+    assert estimate(study)["parts"][3]["basis"] == "peak FLOP/s"
 
 
 @pytest.mark.parametrize(

@@ -58,6 +58,15 @@ def pretrain(
         return writer.commit(pretrain_summary(final, steps))
 
 
+def finish(plan, loss=5.0, **summary):
+    """Finishes a study's planned run without training it."""
+    recipe = plan.recipe
+    info = _pretrain_info(recipe.model_dump(mode="json"), recipe.model.activation.name, plan.model["parameters"])
+    with mock.patch("os.fsync"), claim(plan.folder) as writer:
+        writer.describe(info)
+        return writer.commit(pretrain_summary(loss, recipe.total_steps) | summary)
+
+
 def over_seeds(root, losses, **more):
     """Pre-training runs of each activation, with a seed for each of its losses."""
     return [pretrain(root, name, i, loss=loss, **more) for name in losses for i, loss in enumerate(losses[name])]

@@ -12,6 +12,9 @@ pretraining:
   femto/gpt-quiet-adamw: gpt-quiet-adamw-gelu-s0-e6dadc90
   femto/gpt: gpt-femto-gelu-s0-c460270d
   femto/moe: moe-femto-gelu-s0-12e3c003
+  fineweb/13m: fineweb-13m-gelu-s0-0873ef82
+  fineweb/37m: fineweb-37m-gelu-s0-6b6e6987
+  fineweb/124m: fineweb-124m-gelu-s0-6ded4a0f
   ladder/430k: ladder-430k-gelu-s0-fd443320
   ladder/13m: ladder-13m-gelu-s0-eb4b1850
   ladder/35m: ladder-35m-gelu-s0-963be03a
@@ -107,6 +110,7 @@ defaults:
     optimizer.activation.weight_decay: null, optimizer.activation.schedule: same, optimizer.activation.frozen: false,
     optimizer.activation.unfreeze_after: null, optimizer.activation.whiten: false, optimizer.activation.clip_apart: false,
     optimizer.activation_overrides: [], schedule.kind: linear, schedule.warmup_fraction: 0.01, schedule.final_fraction: 0.0,
+    schedule.decay_fraction: 0.2,
     validation.fraction: 0.05, validation.sequences: 512, validation.every_steps: 100, validation.sets: {},
     checkpoint.every_steps: 500, hardware.device: auto, hardware.precision: auto, hardware.compile: auto,
     hardware.deterministic: false, hardware.strategy: single, hardware.devices: 1, hardware.nodes: 1, hardware.checkpoint_activations: false,

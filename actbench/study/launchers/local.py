@@ -1,6 +1,7 @@
 """The local launcher: parallel processes that split the cores and get dedicated GPUs if there are enough."""
 
 import re
+import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -48,6 +49,7 @@ class Job:
     code: str | None = None  # the key of the compiled code that it shares with other jobs
     is_retry: bool = False  # it has failed once, and now gets a new process
     worker: Worker | None = None
+    started_at: float = 0.0
 
     @property
     def model(self) -> str | None:
@@ -102,6 +104,7 @@ class LocalLauncher:
         if result is None:
             return None
 
+        result = replace(result, seconds=time.monotonic() - job.started_at)
         self.running.remove(job)
         if result.failure is None and self._leaves_worker_reusable(job):
             idle.add(worker)
@@ -152,6 +155,7 @@ class LocalLauncher:
             return worker.settings == settings and (worker.n_tasks == 0 or is_reusable)
 
         job.worker = worker = idle.take(fits, job.code) or Worker(settings)
+        job.started_at = time.monotonic()
         self.queued.remove(job)
         self.running.append(job)  # before starting it, so that a signal here leaves no orphan
         if worker.process.pid is None:

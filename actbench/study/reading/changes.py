@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from actbench.config import FinetuneSettings, Recipe
 from actbench.config.reading.activation_names import ACTIVATION, with_name_as_key
 from actbench.config.reading.problems import find_key
-from actbench.config.reading.resolve import Source, apply_overrides, override_source
+from actbench.config.reading.resolve import Source, apply_overrides, merge, override_source
 from actbench.config.reading.yaml_source import as_mapping
 from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.store.index import flat
@@ -21,7 +21,7 @@ from actbench.study.follow_ups import KNOWN_TASKS
 from actbench.study.schema import Experiment
 from actbench.training.hf.import_model import PREFIX
 
-ZERO_SHOT, PERPLEXITY = "zero-shot", "perplexity"
+CORPUS, ZERO_SHOT, PERPLEXITY = "corpus", "zero-shot", "perplexity"
 JOB_KEYS = ("tasks", "seeds")  # the keys outside `settings` that --set can change in a fine-tuning job
 TRAINING_PREFIXES = ("budget.", "optimizer.", "schedule.")
 HOW_TO_ADD = "--add NAME adds an activation to a study"
@@ -36,7 +36,7 @@ class Changes:
 
     `data` gives the paths to the data of downstream jobs and transfer tests, as in {"glue": "GLUE", "snli":
     "snli_1.0_test.jsonl"}. If a job and a transfer test have the same name, a folder goes to the job and a file to the
-    test.
+    test. The name "corpus" stands for the pre-training corpus of every base recipe.
 
     `activations`, such as "mine.py:x_gelu", are trained and compared in addition to the study's own.
     """
@@ -53,8 +53,25 @@ def apply_changes(changes: Changes, study: Source) -> Source:
     """
     overrides = apply_overrides(Source({}), changes.keys)
     _move_to_follow_ups(overrides, study)
-    _set_data(changes.data, study)
+    _set_data({name: path for name, path in changes.data.items() if name != CORPUS}, study)
     return overrides
+
+
+def with_corpus(base: Source, experiment: Experiment, changes: Changes) -> Source:
+    """Replaces a base recipe's corpus by the files that `changes` name, if any, and keeps its `max_tokens`.
+
+    Raises BadInput if the experiment has no single corpus to replace.
+    """
+    if CORPUS not in changes.data:
+        return base
+    place = f"--data {changes.data[CORPUS]}"
+    if experiment.recipe.startswith(PREFIX):
+        raise BadInput(Problem("a published model is not pre-trained here", place, hint="for a job's data: NAME=DIR"))
+    if any(key.partition(".")[0] == CORPUS for key, _ in experiment.values_by_key):
+        raise BadInput(Problem("the study varies the corpus", place, hint="change its axis in the file"))
+    limit = as_mapping(base.data.get(CORPUS)).get("max_tokens")
+    files = {"source": "files", "files": [changes.data[CORPUS]], "max_tokens": limit}
+    return merge(merge(base, override_source(CORPUS, None, place)), override_source(CORPUS, files, place))
 
 
 class IgnoredKey(NamedTuple):

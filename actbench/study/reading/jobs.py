@@ -4,8 +4,9 @@ from dataclasses import dataclass, replace
 
 from actbench.activations import has_coefficients
 from actbench.config import Recipe
+from actbench.config.optimizer import LR_KEYS
 from actbench.config.placement import placement
-from actbench.config.reading.resolve import Source, merge, override_source, recipe_from
+from actbench.config.reading.resolve import Source, merge, override_source, recipe_from, validate
 from actbench.study.follow_ups import FollowUp
 from actbench.study.schema import Experiment
 from actbench.training.hf.import_model import PREFIX, checkpoint_recipe
@@ -49,7 +50,12 @@ class Draft:
         """Validates the recipes and returns their Job. Raises BadInput for the first invalid recipe's problems."""
         experiment = self.experiment
         resolve = checkpoint_recipe if experiment.recipe.startswith(PREFIX) else recipe_from
-        first, *others = map(resolve, self.points)
+        first = resolve(self.points[0])
+        if experiment.grid.keys() <= set(LR_KEYS):  # the model stays the same, and checking a user's activation is slow
+            optimizers = [validate(point, Recipe).optimizer for point in self.points[1:]]
+            others = [first.model_copy(update={"optimizer": optimizer}) for optimizer in optimizers]
+        else:
+            others = list(map(resolve, self.points[1:]))
         same_settings = [other for other in others if _coefficient_settings(other) == _coefficient_settings(first)]
         if len(same_settings) < len(others) and not _has_any_coefficients(first):
             others = same_settings  # without coefficients, a grid over their settings would repeat the same run

@@ -4,8 +4,16 @@ The estimates ignore the activation function, so paired runs are split in the sa
 compares the estimates with measured tensor sizes.
 """
 
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+
 from actbench.config import Recipe
+from actbench.config.schema import TokenizerSection
+from actbench.data.hub import tokenizer_path
+from actbench.data.tokens import tokenizer as tokenizing
 from actbench.errors import BadInput, Problem
+from actbench.files import user_path
 from actbench.nn.attention import FUSED_FROM_TRAINING
 from actbench.nn.kernels import EXACT_KEYS, chunk_length
 from actbench.nn.loss import MAX_LOGITS
@@ -27,11 +35,48 @@ SAVED_SCORE_BYTES, SAVED_DROPOUT_BYTES, TEMPORARY_SCORE_BYTES = 6, 3, 24
 HEADROOM = 1.3  # for an activation that saves more for the backward pass than GELU does
 MACHINE_SHARE = 0.75  # the rest is for the system
 PROCESS_BYTES = 1 << 30  # Python, torch and the compiler; on a GPU, its context and the allocator's slack
+KNOWN_VOCABULARIES = {"hf:gpt2": 50257, "hf:openai-community/gpt2": 50257}
+
+
+def vocabulary_size(tokenizer: TokenizerSection) -> int:
+    """Returns the size of the recipe's vocabulary, or else `vocab_size` as a guess. Downloads nothing."""
+    return known_vocabulary_size(tokenizer) or tokenizer.vocab_size
+
+
+def known_vocabulary_size(tokenizer: TokenizerSection) -> int | None:
+    """Returns None if the size depends on a tokenizer that is not on this machine."""
+    if tokenizer.file is None:
+        return tokenizer.vocab_size
+    with suppress(BadInput, OSError):
+        path = user_path(tokenizer_path(tokenizer.file, downloads=False)).absolute()
+        return _vocabulary_in(path, path.stat().st_mtime_ns, tokenizer.lowercase)
+    return KNOWN_VOCABULARIES.get(tokenizer.file)
+
+
+@cache  # a study asks for every run
+def _vocabulary_in(path: Path, _mtime_ns: int, lowercase: bool) -> int:
+    return tokenizing.vocabulary_size(tokenizing.load(path, lowercase))
+
+
+def text_bytes(recipe: Recipe, tokens: int) -> float:
+    """Estimates the bytes of English text that yield this many training tokens, including the held-out share."""
+    return tokens * (2.5 if vocabulary_size(recipe.tokenizer) < 1000 else 4.7)
+
+
+def packing_bytes(recipe: Recipe, tokens: int) -> float:
+    """Estimates the cache's peak size: the text, two bytes per token in the shards, and two in their joined copy."""
+    return text_bytes(recipe, tokens) + 4 * tokens
 
 
 def parameters(recipe: Recipe) -> int:
     """The parameters of the recipe's model with GELU."""
-    return int(size(with_gelu(recipe.model), recipe.tokenizer.vocab_size, recipe.batch.length)["parameters"])
+    return int(size(with_gelu(recipe.model), vocabulary_size(recipe.tokenizer), recipe.batch.length)["parameters"])
+
+
+def flops_per_step(recipe: Recipe) -> float:
+    """The FLOPs of a training step of the recipe's model with GELU."""
+    counts = size(with_gelu(recipe.model), vocabulary_size(recipe.tokenizer), recipe.batch.length)
+    return float(counts["flops_per_token"] * recipe.tokens_per_step)
 
 
 def memory_bytes(recipe: Recipe, precision: str, oom_splits: int = 1, device: str = "cuda") -> float:
@@ -50,7 +95,7 @@ def memory_bytes(recipe: Recipe, precision: str, oom_splits: int = 1, device: st
     if _keeps_scores(recipe, device):
         score_bytes = SAVED_SCORE_BYTES + (SAVED_DROPOUT_BYTES if model.dropout else 0)
         activations += tokens * batch.length * model.n_heads * (kept_blocks * score_bytes + TEMPORARY_SCORE_BYTES)
-    logits = min(MAX_LOGITS, tokens * recipe.tokenizer.vocab_size)
+    logits = min(MAX_LOGITS, tokens * vocabulary_size(recipe.tokenizer))
     return PROCESS_BYTES + _bytes_per_parameter(recipe) * parameters(recipe) + LOGIT_BYTES * logits + activations
 
 
