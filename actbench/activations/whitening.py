@@ -98,6 +98,7 @@ def whitening_matrix(activation: nn.Module, coefficients: Sequence[Tensor], inpu
 def whiten_gradients(optimizer: torch.optim.Optimizer) -> None:
     """Converts each whitened group's gradients with respect to the coefficients to gradients with respect to u."""
     for group in _whitened_groups(optimizer):
+        group[WHITENING] = group[WHITENING].to(group["params"][0].device)  # a copy in every step would wait for it
         for coefficient in group["params"]:
             if coefficient.grad is None:
                 coefficient.grad = torch.zeros_like(coefficient)
@@ -124,8 +125,10 @@ def whitened_step(optimizer: torch.optim.Optimizer) -> Iterator[None]:
         with torch.no_grad():
             for group in groups:
                 _multiply(group["params"], group[WHITENING].T)
+                shrink = 1 - group["lr"] * group.get("weight_decay", 0.0)  # a tensor, if the learning rate is one
                 for coefficient in group["params"]:
-                    coefficient.add_(before[coefficient], alpha=1 - group["lr"] * group.get("weight_decay", 0.0))
+                    factor = torch.as_tensor(shrink, dtype=coefficient.dtype, device=coefficient.device)
+                    coefficient.addcmul_(before[coefficient], factor)
 
 
 def _whitened_groups(optimizer: torch.optim.Optimizer) -> list[dict[str, Any]]:

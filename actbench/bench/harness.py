@@ -160,7 +160,9 @@ def run_in_process(function: str, **arguments: Any) -> Any:
         return process.run()
 
 
-def take_turns_in_processes(*sides: tuple[str, Json], rounds: int, steps: int = 1) -> list[Measured]:
+def take_turns_in_processes(
+    *sides: tuple[str, Json], rounds: int, steps: int = 1, warm_up: int = PROCESS_WARM_UP
+) -> list[Measured]:
     """Runs each (function, arguments) in a subprocess, alternating every `steps` steps. Raises RunFailed on failure."""
     with ExitStack() as stack:
         processes, first_steps = [], []
@@ -170,7 +172,7 @@ def take_turns_in_processes(*sides: tuple[str, Json], rounds: int, steps: int = 
             processes[-1].run(1)
             first_steps.append(time.perf_counter() - began)
         for process in processes:
-            process.run(PROCESS_WARM_UP - 1)
+            process.run(warm_up - 1)
         by_round = [[process.run(steps) for process in processes] for _ in range(rounds)]
         return [
             Measured([turn.seconds for turn in turns], turns[-1].peak_bytes, first_step, process.run())

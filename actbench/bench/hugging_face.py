@@ -65,6 +65,7 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, bf16_and_compile: bool
         max_grad_norm=optimizer.clip_norm or 0.0,
         bf16=bf16_and_compile,
         torch_compile=bf16_and_compile,
+        logging_steps=recipe.logging.every_steps,
     )
     return {"loss": final_loss(_train(gate, trainer)), "precision": "bf16" if trainer.args.bf16 else "fp32"}
 
@@ -94,6 +95,7 @@ def finetune(
         lr_scheduler_type="linear",
         weight_decay=settings.weight_decay,
         max_grad_norm=settings.clip_norm or 0.0,
+        logging_steps=1,
     )
     losses = _train(gate, trainer)[-len(train) // settings.batch_size :]
     examples = encode(tokenizer, next(iter(data.evaluation.values())), settings.length)
@@ -139,7 +141,7 @@ def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any
         output_dir=str(folder / "trainer"),
         use_cpu=not has_cuda(),
         train_sampling_strategy="sequential",
-        logging_steps=1,  # actbench's workloads also log every step
+        logging_nan_inf_filter=False,  # it would wait for the GPU in every step
         save_strategy="no",
         report_to=[],
         disable_tqdm=True,
@@ -149,7 +151,7 @@ def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any
 
 
 def _train(gate: Gate, trainer: Trainer) -> list[float]:
-    """Trains, and returns the loss of every step."""
+    """Trains, and returns the logged losses."""
     with gate.after_optimizer_steps():
         trainer.train()
     return [row["loss"] for row in trainer.state.log_history if "loss" in row]

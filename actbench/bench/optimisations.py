@@ -250,6 +250,8 @@ def _step_without(optimisation: Optimisation, recipe: Recipe) -> TrainingStep:
         module.__class__ = optimisation.modules.get(type(module), type(module))
     for group in step.optimizer.param_groups:
         group.update(optimisation.groups)
+    if optimisation.groups:
+        del step.optimizer.found_inf  # type: ignore[attr-defined]  # only fused AdamW can skip an update by itself
     return step
 
 

@@ -7,8 +7,8 @@ import itertools
 import json
 import math
 import random
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -19,13 +19,16 @@ from typing import Literal
 from actbench.bench import harness
 from actbench.bench.harness import CostRatios, Json, Measured, Results, unknown, with_quartiles
 from actbench.bench.training_step import hardware, small_recipe
+from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneSettings
+from actbench.config.schema import LoggingSection, Recipe
 from actbench.data.corpus import builtin
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tokens import packing
 from actbench.errors import BadInput
 from actbench.messages import log
 from actbench.nn.matmul import cpu_has
+from actbench.training.runtime.machine import gpu_bytes
 
 ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("sides", "hugging_face", "plain_loop"))
 UNITS = {"pretrain": "tokens", "finetune": "examples", "pack": "MB"}
@@ -33,37 +36,66 @@ UNITS = {"pretrain": "tokens", "finetune": "examples", "pack": "MB"}
 STEPS = {"cpu": {"pretrain": 1, "finetune": 5, "pack": 1}, "cuda": {"pretrain": 20, "finetune": 20, "pack": 1}}
 TEXT_BYTES = 8_000_000  # size of the corpus to tokenise
 BATCH = 32  # fine-tuning batch size
-GPT2_SMALL = {"n_layers": 12, "d_model": 768, "n_heads": 12, "d_ff": 3072, "vocabulary": 50257, "length": 1024}
+GPU_WARM_UP = 10  # steps
 NEW_WORD_EVERY = 100  # without new words, every word of a repeated corpus would be in the tokenizer's cache
 LEGEND = (
     "Times faster is the other tool's time divided by actbench's, as the median over rounds [quartiles]; ✗ marks a "
-    "missed target. The small models' targets apply only on a CPU with AMX, and the gpt-125m targets only on a GPU. "
+    "missed target. The targets of the comparisons for a GPU apply only on one, and the others' on a CPU with AMX. "
     "Paired values are actbench / the other tool. Loss (over the last quarter of the steps) and score (on the task's "
     "development set) only confirm that both train alike; the runs are too short to measure quality."
 )
 
 
 @dataclass(frozen=True)
+class GpuWorkload:
+    """A model and a batch, as arguments of `small_recipe`; the steps per turn; and the GPU memory of both sides."""
+
+    settings: Mapping[str, float]
+    steps: int
+    gigabytes: int
+
+
+def _sized(n_layers: int, d_model: int, n_heads: int, dropout: float = 0.0, **others: int) -> dict[str, float]:
+    return {
+        "n_layers": n_layers, "d_model": d_model, "n_heads": n_heads, "d_ff": 4 * d_model, "dropout": dropout, **others
+    }  # fmt: skip
+
+
+GPT_1M = GpuWorkload(_sized(3, 192, 4, vocabulary=512, sequences=16, length=128), steps=200, gigabytes=2)
+GPT_13M = GpuWorkload(_sized(6, 256, 8, vocabulary=32000, sequences=64, length=512), steps=20, gigabytes=20)
+GPT2_SMALL = GpuWorkload(_sized(12, 768, 12, vocabulary=50257, sequences=16, length=1024), steps=10, gigabytes=30)
+GPT2_SMALL_64 = GpuWorkload({**GPT2_SMALL.settings, "sequences": 64}, steps=5, gigabytes=75)
+BERT_BASE = GpuWorkload(_sized(12, 768, 12, 0.1, vocabulary=30522, sequences=128, length=128), steps=10, gigabytes=30)
+
+
+@dataclass(frozen=True)
 class Peer:
     """Another tool's implementation of the workload named by `work`. `subject` is a model family or a GLUE task.
 
-    A `large` peer has the size of GPT-2 small. It is meant for a GPU, so it is measured only if requested by name.
+    A peer with a `gpu_workload` is meant for a GPU. The peer always uses GELU, and actbench uses `activation`.
     """
 
     name: str
     title: str
-    target: float
+    target: float | None
     work: Literal["pretrain", "finetune", "pack"]
     subject: str = ""
     module: str = TRAINER
     compiles: bool = False
     padding: Literal["max_length", "longest"] = "longest"
-    large: bool = False
+    gpu_workload: GpuWorkload | None = None
+    activation: str = "gelu"
 
     @property
     def as_run(self) -> str:
         """The title, with `{precision}` replaced by the precision that actbench would choose on this machine."""
         return self.title.format(precision=hardware().precision)
+
+
+def _on_gpu(name: str, module: str, target: float | None, workload: GpuWorkload, activation: str = "gelu") -> Peer:
+    titles = {LOOP: "plain loop, {precision} + compile", TRAINER: "the Trainer, bf16 + compile", ACTBENCH: "GELU"}
+    family = name.partition("-")[0]
+    return Peer(name, titles[module], target, "pretrain", family, module, True, "longest", workload, activation)
 
 
 PEERS = (
@@ -72,25 +104,36 @@ PEERS = (
     Peer("gpt-hf-fp32", "Hugging Face Trainer, fp32", 4.0, "pretrain", "gpt"),
     Peer("gpt-hf-bf16", "the Trainer, bf16 + compile", 2.3, "pretrain", "gpt", compiles=True),
     Peer("gpt-loop", "plain loop, {precision} + compile", 1.8, "pretrain", "gpt", LOOP, compiles=True),
-    Peer("gpt-125m", "Hugging Face Trainer, fp32", 2.0, "pretrain", "gpt", large=True),
-    Peer("gpt-125m", "the Trainer, bf16 + compile", 2.0, "pretrain", "gpt", compiles=True, large=True),
     Peer("glue-cola", "the Trainer, padded to 128", 4.0, "finetune", "cola", padding="max_length"),
     Peer("glue-cola", "the Trainer, padded per batch", 2.0, "finetune", "cola"),
     Peer("glue-rte", "the Trainer, padded to 128", 4.0, "finetune", "rte", padding="max_length"),
     Peer("glue-rte", "the Trainer, padded per batch", 2.0, "finetune", "rte"),
     Peer("tokenising", "datasets.map", 3.0, "pack"),
+    _on_gpu("gpt-1.5m", LOOP, 5.0, GPT_1M),
+    _on_gpu("gpt-1.5m", TRAINER, None, GPT_1M),
+    _on_gpu("gpt-13m", LOOP, 1.5, GPT_13M),
+    _on_gpu("gpt-13m", TRAINER, None, GPT_13M),
+    _on_gpu("gpt-125m", LOOP, 1.1, GPT2_SMALL),
+    _on_gpu("gpt-125m", TRAINER, None, GPT2_SMALL),
+    _on_gpu("gpt-125m-batch-64", LOOP, 1.1, GPT2_SMALL_64),
+    _on_gpu("bert-base", TRAINER, 1.5, BERT_BASE),
+    _on_gpu("gpt-125m-swiglu", ACTBENCH, None, GPT2_SMALL, "swiglu"),
+    _on_gpu("gpt-125m-raf", ACTBENCH, 0.97, GPT2_SMALL, "raf"),
+    _on_gpu("gpt-125m-poly-relu", ACTBENCH, 0.97, GPT2_SMALL, "poly_relu"),
+    _on_gpu("gpt-125m-poly-norm", ACTBENCH, 0.97, GPT2_SMALL, "poly_norm"),
 )
 
 
 def run(names: Sequence[str], *, rounds: int, glue: Path | None) -> Results:
-    """Measures the named peers, by default the small ones, skipping any whose requirements are missing.
+    """Measures the named peers, by default those for this device, skipping any whose requirements are missing.
 
     Raises BadInput, before anything is measured, for an unknown name and for GLUE data that cannot be read.
     """
     known = list(dict.fromkeys(peer.name for peer in PEERS))
     if problems := unknown("comparison", names, known):
         raise BadInput(problems)
-    wanted = names or [peer.name for peer in PEERS if not peer.large]
+    has_gpu = hardware().device == "cuda"
+    wanted = names or [peer.name for peer in PEERS if bool(peer.gpu_workload) == has_gpu]
     names = [name for name in known if name in wanted]
     settings = {"comparisons": names, "rounds": rounds, "glue": glue and str(glue)}
     results = Results("peers", settings, f"{rounds} rounds, alternating between one process per tool")
@@ -110,12 +153,14 @@ def run(names: Sequence[str], *, rounds: int, glue: Path | None) -> Results:
 
 def _missing(peer: Peer, glue: Path | None) -> str | None:
     """Returns the reason why the peer cannot be measured on this machine, or None if it can."""
-    packages = {LOOP: (), TRAINER: ("transformers", "datasets" if peer.work == "pack" else "accelerate")}[peer.module]
+    packages = ("transformers", "datasets" if peer.work == "pack" else "accelerate") if peer.module == TRAINER else ()
     absent = [package for package in packages if find_spec(package) is None]
     if absent:
         return f"not installed: pip install {' '.join(absent)}"
     if peer.compiles and not hardware().compiled:
         return "no compiler found"
+    if peer.gpu_workload and hardware().device == "cuda" and gpu_bytes() < peer.gpu_workload.gigabytes * 1e9:
+        return f"needs a GPU with {peer.gpu_workload.gigabytes} GB"
     if peer.work == "finetune" and glue is None:
         return "no data: give --glue DIR, a folder with GLUE's TSV files"
     return None
@@ -123,14 +168,19 @@ def _missing(peer: Peer, glue: Path | None) -> str | None:
 
 def _measure(peer: Peer, folder: Path, glue: Path | None, rounds: int) -> Json:
     """Measures both sides. The ratio is the peer's time divided by actbench's, i.e. the speed-up."""
-    steps = STEPS[hardware().device][peer.work]
-    total = harness.PROCESS_WARM_UP + rounds * steps
-    arguments, step_size = prepare(peer, total, folder, glue)
+    device = hardware().device
+    steps = peer.gpu_workload.steps if peer.gpu_workload and device == "cuda" else STEPS[device][peer.work]
+    warm_up = GPU_WARM_UP if device == "cuda" else harness.PROCESS_WARM_UP
+    total = warm_up + rounds * steps
+    own_arguments, step_size = prepare(peer, total, folder, glue)
+    peers_arguments = own_arguments
+    if peer.activation != "gelu":
+        peers_arguments, _ = prepare(replace(peer, activation="gelu"), total, folder, glue)
     sides = [
         (f"{module}:{peer.work}", {"folder": Path(mkdtemp(dir=folder)), **arguments})
-        for module in (ACTBENCH, peer.module)
+        for module, arguments in ((ACTBENCH, own_arguments), (peer.module, peers_arguments))
     ]
-    comparison = CostRatios(*harness.take_turns_in_processes(*sides, rounds=rounds, steps=steps))
+    comparison = CostRatios(*harness.take_turns_in_processes(*sides, rounds=rounds, steps=steps, warm_up=warm_up))
 
     def facts(side: Measured) -> Json:
         return {
@@ -150,7 +200,7 @@ def _measure(peer: Peer, folder: Path, glue: Path | None, rounds: int) -> Json:
         "ratio": comparison.time_ratio,
         "quartiles": comparison.time_quartiles,
         "target": peer.target,
-        "met": comparison.time_ratio >= peer.target if _target_applies(peer) else None,
+        "met": comparison.time_ratio >= peer.target if peer.target and _target_applies(peer) else None,
         "steps": total,
         "unit": UNITS[peer.work],
         "actbench": facts(comparison.baseline),
@@ -162,7 +212,7 @@ def _target_applies(peer: Peer) -> bool:
     """Whether this machine is of the kind that the peer's target was set for."""
     if peer.work == "pack":
         return True
-    if peer.large:
+    if peer.gpu_workload:
         return hardware().device == "cuda"
     return hardware().device == "cpu" and cpu_has("amx_bf16")
 
@@ -185,14 +235,24 @@ def prepare(peer: Peer, steps: int, folder: Path, glue: Path | None) -> tuple[Js
         )
         arguments = {"parent": _pretrained_bert(folder), "glue": glue, "task": peer.subject, "settings": settings}
         return {**arguments, "padding": peer.padding}, BATCH
-    size = {**GPT2_SMALL, "sequences": 8} if peer.large else {}
-    recipe = small_recipe(peer.subject or "gpt", steps=steps, **size)
+    recipe = _recipe(peer, steps, folder)
     tokens = packing.prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction)
     if peer.work == "pretrain":
         return {"recipe": recipe, "bf16_and_compile": peer.compiles}, recipe.tokens_per_step
     text = folder / "text.jsonl"
     n_bytes = write_corpus(text, TEXT_BYTES)
     return {"text": text, "tokenizer": tokens.tokenizer_file.resolve(), "steps": steps}, n_bytes / 1e6
+
+
+def _recipe(peer: Peer, steps: int, folder: Path) -> Recipe:
+    if peer.gpu_workload is None:
+        return small_recipe(peer.subject or "gpt", steps=steps)
+    settings: Json = {**peer.gpu_workload.settings, "activation": {"name": peer.activation}}
+    recipe = small_recipe(peer.subject, steps=steps, **settings)
+    text = folder / "new-words.jsonl"  # the built-in corpus alone has too few words to fill these vocabularies
+    write_corpus(text, TEXT_BYTES)
+    corpus = FilesCorpus(source="files", files=[str(text)])
+    return recipe.model_copy(update={"corpus": corpus, "logging": LoggingSection(every_steps=min(steps, GPU_WARM_UP))})
 
 
 @cache

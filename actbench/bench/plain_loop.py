@@ -14,6 +14,7 @@ from actbench.bench.sides import Gate, final_loss
 from actbench.config.schema import GptSection, Recipe
 from actbench.messages import muted
 from actbench.nn.build import build
+from actbench.nn.loss import ALIGNMENT
 from actbench.training.plan import plan
 
 
@@ -60,14 +61,20 @@ class PlainGpt(nn.Module):
 
 
 def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str, Any]:
-    """Trains with the whole model compiled, fused AdamW, and autocast where it is faster."""
+    """Trains with the whole model compiled, fused AdamW, and autocast where it is faster.
+
+    On a GPU, the vocabulary is padded, batches are pinned, and no step waits for the device, all as in nanoGPT.
+    """
     with muted():
         planned = plan(recipe, folder)
     assert isinstance(recipe.model, GptSection) and recipe.budget.steps is not None
     hardware, settings = planned.hardware, recipe.optimizer
     torch.manual_seed(recipe.seed)
-    model = PlainGpt(recipe.model, planned.vocab_size, recipe.batch.length)
-    model.load_state_dict(build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed).state_dict())
+    n_added = -planned.vocab_size % ALIGNMENT.get(hardware.device, 1)
+    weights = build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed).state_dict()
+    weights["tokens.weight"] = weights["head.decoder.weight"] = F.pad(weights["tokens.weight"], (0, 0, 0, n_added))
+    model = PlainGpt(recipe.model, planned.vocab_size + n_added, recipe.batch.length)
+    model.load_state_dict(weights)
     model.to(hardware.device)
     compiled = torch.compile(model)
     groups = [
@@ -77,7 +84,9 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
     optimizer = torch.optim.AdamW(groups, lr=settings.lr, betas=settings.betas, eps=settings.eps, fused=True)
     losses = []
     for step in range(recipe.budget.steps):
-        batch = {name: value.to(hardware.device) for name, value in planned.stream.batch(step).items()}
+        batch = planned.stream.batch(step)
+        if hardware.device == "cuda":
+            batch = {name: value.pin_memory().cuda(non_blocking=True) for name, value in batch.items()}
         with hardware.autocast():
             loss = compiled(**batch)
         loss.backward()

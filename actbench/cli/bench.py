@@ -82,7 +82,7 @@ def activations(
 @app.command()
 def peers(
     name: Annotated[
-        list[str] | None, typer.Argument(help="Comparisons, as in bert-hf-fp32. Default: all but gpt-125m.")
+        list[str] | None, typer.Argument(help="Comparisons, as in gpt-loop. Default: all for this device.")
     ] = None,
     rounds: Annotated[int, typer.Option(min=2, help="Timing rounds, alternating between the two implementations.")] = 8,
     glue: Annotated[

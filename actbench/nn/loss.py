@@ -16,6 +16,7 @@ from torch.autograd.function import once_differentiable
 from torch.nn import functional as F
 
 MAX_LOGITS = 1 << 26  # per chunk: 128 MB in bf16
+ALIGNMENT = {"cuda": 64}  # by device: its fastest matmul kernels need sizes that are multiples of this
 
 
 class CrossEntropy(nn.Module):
@@ -30,6 +31,7 @@ class CrossEntropy(nn.Module):
 
         Matrix products follow autocast.
         """
+        weight, bias = _padded(weight, bias)
         if torch.is_grad_enabled():
             return _WithGradient.apply(self.part, hidden, targets, weight, bias)
         nats = [
@@ -37,6 +39,16 @@ class CrossEntropy(nn.Module):
             for rows, row_targets in _chunks(hidden, weight, targets)
         ]
         return torch.stack(nats).sum() / len(targets)
+
+
+def _padded(weight: Tensor, bias: Tensor | None) -> tuple[Tensor, Tensor | None]:
+    """Pads the vocabulary to the device's ALIGNMENT. The added tokens have a logit of -inf, so they change no loss."""
+    n_added = -len(weight) % ALIGNMENT.get(weight.device.type, 1)
+    if not n_added:
+        return weight, bias
+    if bias is None:
+        bias = weight.new_zeros(len(weight))
+    return F.pad(weight, (0, 0, 0, n_added)), F.pad(bias, (0, n_added), value=-torch.inf)
 
 
 class Gradients(NamedTuple):
@@ -83,9 +95,8 @@ class _WithGradient(torch.autograd.Function):
     def forward(
         ctx: Any, part: CrossEntropyChunk, hidden: Tensor, targets: Tensor, weight: Tensor, bias: Tensor | None
     ) -> Tensor:
-        into = Gradients(
-            torch.empty_like(hidden), torch.zeros_like(weight), None if bias is None else torch.zeros_like(bias)
-        )
+        d_bias = torch.zeros_like(bias) if bias is not None and ctx.needs_input_grad[4] else None
+        into = Gradients(torch.empty_like(hidden), torch.zeros_like(weight), d_bias)
         loss = torch.zeros((), device=hidden.device)
         device = hidden.device.type
         if torch.is_autocast_enabled(device):  # cast once for all chunks

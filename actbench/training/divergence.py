@@ -1,14 +1,40 @@
-"""Finds the module in which a NaN or an infinity first appears."""
+"""Keeps a gradient that is not finite out of the weights, and finds the module in which it first appears."""
 
 import contextlib
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
+import torch
 from torch import Tensor, nn
 
 from actbench.nn.build import activation_slots
 from actbench.training.runtime.distributed import local
+
+
+class UpdateGuard:
+    """Makes the optimiser skip every update from the first gradient that is not finite on, and counts these updates.
+
+    The device decides this alone. Whenever the host reads `n_skipped`, the weights and the optimiser's state are still
+    those of the last good step. The optimiser must be fused, and have its learning rates on the device.
+    """
+
+    def __init__(self, optimizer: torch.optim.Optimizer, device: torch.device):
+        self.optimizer = optimizer
+        self.n_skipped = torch.zeros((), dtype=torch.int64, device=device)
+        self.found_inf = torch.zeros((), device=device)
+        # A fused optimiser does nothing while this is 1. torch.amp.GradScaler skips its updates in the same way.
+        optimizer.found_inf = self.found_inf  # type: ignore[attr-defined]
+
+    def skip_unless_finite(self, norms: list[Tensor]) -> None:
+        """Call this before the update, with the norms of the gradients."""
+        skips = self.n_skipped > 0
+        for norm in norms:
+            skips |= ~(norm < torch.inf)  # NaN is not below infinity either
+        self.n_skipped += skips
+        self.found_inf.copy_(skips)
+        for group in self.optimizer.param_groups:  # Muon and whitening change weights outside the fused kernel
+            group["lr"].masked_fill_(skips, 0)
 
 
 @contextlib.contextmanager

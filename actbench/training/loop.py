@@ -2,6 +2,9 @@
 
 Begin with `Loop.run` and `Loop.train_step`. The parts of a training step are defined in module.py.
 The fallback from torch.compile to eager mode is in runtime/compiler_guard.py.
+
+A step only queues work for the device, and reads nothing back. The loop waits for the device in `_catch_up`, before it
+logs, validates or saves.
 """
 
 import contextlib
@@ -26,9 +29,10 @@ from actbench.store.atomic import write_json
 from actbench.store.rows import Row
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
-from actbench.training.divergence import watch_finite
+from actbench.training.divergence import UpdateGuard, watch_finite
 from actbench.training.module import RecipeModule
 from actbench.training.optimization.muon import muon_dtype
+from actbench.training.optimization.optimizer import move_learning_rates
 from actbench.training.runtime.compiler_guard import CompilerGuard
 from actbench.training.runtime.distributed import average_unsharded_gradients
 from actbench.training.runtime.footprint import possible_oom_splits
@@ -67,6 +71,9 @@ class Loop(ABC):
         self.compiler = CompilerGuard(module, fabric, hardware, self.compile_key)
         module.muon_dtype = muon_dtype(hardware.device, hardware.precision)
         self.optimizer = module.configure_optimizers()
+        move_learning_rates(self.optimizer, fabric.device)
+        self.guard = UpdateGuard(self.optimizer, fabric.device)
+        self._n_losses_before: list[int] = []  # the length of `module.losses` before each step since `_catch_up`
         # Weights with sparse gradients, which occur only in fine-tuning. AdamW does not accept sparse gradients, so
         # `forward_backward` makes them dense.
         self.sparse_weights = [
@@ -168,16 +175,25 @@ class Loop(ABC):
         Returns the gradient's norm before clipping and, if a validation may follow, the coefficients' gradients.
         """
         module, optimizer = self.module, self.optimizer
+        self._n_losses_before.append(len(module.losses))
         batches = self.fabric.to_device(self.micro_batches(self.step))
         module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets learning rates
-        self.compute_gradients(batches)  # calls `forward_backward`
-        coefficient_grads = gradients(self.model) if self._may_validate_after_step else {}
-        grad_norm = module.clip(optimizer)
-        if grad_norm is None:
-            self._fail_step(batches)
-        module.take_step(optimizer)
+        grad_norm, coefficient_grads = self.update(batches)
         self.step += 1
         return grad_norm, coefficient_grads
+
+    def update(self, batches: list[Batch]) -> tuple[Tensor, Gradients]:
+        """The device's work in a step: forward, backward, clip, update. Returns the same as `train_step`."""
+        self.compute_gradients(batches)  # calls `forward_backward`
+        coefficient_grads = gradients(self.model) if self._may_validate_after_step else {}
+        return self.apply_gradients(), coefficient_grads
+
+    def apply_gradients(self) -> Tensor:
+        """Clips the gradients and updates the weights. Returns the weights' gradient norm before clipping."""
+        norms = self.module.clip_on_device(self.optimizer)
+        self.guard.skip_unless_finite(norms)
+        self.module.take_step(self.optimizer)
+        return norms[0]
 
     def compute_gradients(self, batches: list[Batch]) -> None:
         """Calls `forward_backward`. After each out-of-memory error, splits the micro-batches further and retries."""
@@ -241,11 +257,29 @@ class Loop(ABC):
         """Adds the step's duration to `seconds`. Returns the signal number if any process received a signal, else 0."""
         if is_start_up and self.compiler.is_compiling and self.fabric.device.type == "cpu":
             use_huge_pages()
+        if is_start_up or self._needs_results:
+            self._catch_up()  # before the clock is read, because the wait is training time
         # All processes must agree: their clocks differ, and a signal may reach only one of them.
         signals, seconds = zip(*self.world.all_gather((stop.number or 0, time.perf_counter() - began)), strict=True)
         self.seconds += seconds[0]
         self.start_up += seconds[0] if is_start_up else 0.0
+        if any(signals) or self.progress >= 1:  # the run stops here, which only the clock or a signal could tell
+            self._catch_up()
         return int(max(signals))
+
+    @property
+    def _needs_results(self) -> bool:
+        """Whether what follows this step depends on its results: a record of the run, or unfreezing parameters."""
+        sections = (self.recipe.logging, self.recipe.validation, self.recipe.checkpoint)
+        is_due = any(self._due(section.every_steps) for section in sections)
+        unfreezes = any(group["unfreeze_after"] == self.step for group in self.optimizer.param_groups)
+        return is_due or unfreezes or self.hardware != self.recorded_hardware
+
+    def _catch_up(self) -> None:
+        """Waits until the device has taken all queued steps. Raises Diverged if a gradient was not finite."""
+        if n_skipped := int(self.guard.n_skipped):
+            self._fail_step(n_skipped)
+        self._n_losses_before.clear()
 
     @property
     def hardware(self) -> Hardware:
@@ -292,9 +326,11 @@ class Loop(ABC):
         self.save()
         raise Interrupted(signal, f"stopped at step {self.step}; {self.how_to_resume}")
 
-    def _fail_step(self, batches: list[Batch]) -> NoReturn:
-        """Raises Diverged instead of taking a step whose gradient is not finite."""
-        batches = self.split(batches)
+    def _fail_step(self, n_skipped: int) -> NoReturn:
+        """Raises Diverged for the first of the last `n_skipped` steps, none of which has changed the weights."""
+        self.step -= n_skipped
+        del self.module.losses[self._n_losses_before[-n_skipped] :]
+        batches = self.split(self.fabric.to_device(self.micro_batches(self.step)))
 
         def replay() -> None:
             for forward_index, batch in enumerate(batches, start=self._first_forward_index):
@@ -302,7 +338,6 @@ class Loop(ABC):
                     loss = self.module.training_step(batch, forward_index)
                 loss.backward()
 
-        del self.module.losses[-len(batches) :]
         self.fail(f"the loss or its gradient is no longer finite at step {self.step + 1}", replay)
 
     def fail(self, message: str, compute: Callable[[], object]) -> NoReturn:
@@ -344,6 +379,7 @@ class Loop(ABC):
         self.start_up = state.get("start_up", 0.0)
         self.module.losses = [loss.to(self.fabric.device) for loss in state["losses"][self.world.rank]]
         checkpoint.restore(state, self.model, self.optimizer)
+        move_learning_rates(self.optimizer, self.fabric.device)
 
 
 def budget_used(recipe: Recipe, step: int, seconds: float) -> float:

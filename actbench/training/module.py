@@ -104,10 +104,17 @@ class RecipeModule(pl.LightningModule):
 
     def clip(self, optimizer: Optimizer) -> Tensor | None:
         """Clips the gradients. Returns the weights' gradient norm before clipping; None if any norm is not finite."""
+        norms = self.clip_on_device(optimizer)
+        return norms[0] if all(math.isfinite(norm) for norm in norms) else None
+
+    def clip_on_device(self, optimizer: Optimizer) -> list[Tensor]:
+        """Like `clip`, but does not wait for the device.
+
+        Returns the norms before clipping: of the weights, then of any coefficients that are clipped separately.
+        """
         whiten_gradients(optimizer)
         limit = self.recipe.optimizer.clip_norm or float("inf")
-        norms = [clip_gradients(part, limit) for part in self._clipped_together]  # the weights come first
-        return norms[0] if all(math.isfinite(norm) for norm in norms) else None
+        return [clip_gradients(part, limit) for part in self._clipped_together]
 
     def take_step(self, optimizer: Optimizer) -> None:
         """Updates the weights with the clipped gradients, then clears the gradients."""

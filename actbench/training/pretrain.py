@@ -194,7 +194,7 @@ class Pretraining(Loop):
                 "loss": loss,
                 **router_losses,
                 "grad_norm": float(grad_norm),
-                "lr": self.optimizer.param_groups[0]["lr"],
+                "lr": float(self.optimizer.param_groups[0]["lr"]),
                 "tokens_per_second": speed,
             }
         )

@@ -5,6 +5,7 @@ from functools import partial
 from multiprocessing import Pipe
 from pkgutil import resolve_name
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -222,7 +223,7 @@ def test_growth_of_steps_texts_and_studies_is_measured(monkeypatch, tmp_path):
         ("bert-hf-fp32", "loss", 2e-3),
         ("gpt-hf-fp32", "loss", 2e-3),  # GPT-2 scores one token fewer
         ("gpt-loop", "loss", 1e-5),
-        ("gpt-125m", "loss", 0.02),  # one of its peers is in bf16
+        ("gpt-1.5m", "loss", 0.02),  # one of its peers is in bf16
         ("glue-cola", "loss", 0.1),  # the classifiers start from different weights
         ("tokenising", "packed_tokens", 11 + 127),  # 11 end-of-document tokens; the peer drops a partial row
     ],
@@ -231,11 +232,12 @@ def test_actbench_and_its_peer_do_the_same_work(monkeypatch, tmp_path, corpus_fi
     tiny = {"n_layers": 1, "d_model": 16, "d_ff": 64, "dropout": 0.0, "vocabulary": 300, "sequences": 2}
     corpus = FilesCorpus(source="files", files=[str(corpus_file)])
 
-    def tiny_recipe(family, steps, **_):
-        return training_step.small_recipe(family, steps=steps, **tiny).model_copy(update={"corpus": corpus})
+    def tiny_recipe(family, steps, activation=None, **_):
+        recipe = training_step.small_recipe(family, steps=steps, activation=activation or {"name": "gelu"}, **tiny)
+        return recipe.model_copy(update={"corpus": corpus})
 
-    def one_after_the_other(*both, rounds, steps):
-        total = harness.PROCESS_WARM_UP + rounds * steps
+    def one_after_the_other(*both, rounds, steps, warm_up):
+        total = warm_up + rounds * steps
         reports = [run_here(function, total, **arguments) for function, arguments in both]
         return [harness.Measured([seconds] * rounds, 1, 1, report) for seconds, report in enumerate(reports, start=1)]
 
@@ -256,16 +258,37 @@ def test_actbench_and_its_peer_do_the_same_work(monkeypatch, tmp_path, corpus_fi
         assert name != "gpt-loop" or comparison["actbench"]["precision"] in comparison["against"]
 
 
-def test_the_large_comparison_asks_for_gpt2_smalls_size_and_runs_only_when_named(monkeypatch, tmp_path):
+def test_by_default_the_comparisons_are_those_for_the_device(monkeypatch):
     monkeypatch.setattr(peers, "_missing", lambda *_: "not measured here")
-    assert "gpt-125m" not in bench("peers")["settings"]["comparisons"]
+    on_cpu = set(bench("peers")["settings"]["comparisons"])
     assert bench("peers gpt-125m")["settings"]["comparisons"] == ["gpt-125m"]
+    monkeypatch.setattr(peers, "hardware", lambda: SimpleNamespace(device="cuda", precision="bf16"))
+    on_gpu = set(bench("peers")["settings"]["comparisons"])
+    assert {"gpt-1.5m", "gpt-13m", "gpt-125m", "bert-base"} <= on_gpu and "gpt-loop" in on_cpu and not on_cpu & on_gpu
+    assert [name for name in on_cpu | on_gpu if f"`{name}`" not in DOCUMENTED] == []
+
+
+def test_an_activation_is_compared_with_gelu(monkeypatch, tmp_path):
     monkeypatch.setattr(peers.packing, "prepare", lambda *_: None)
-    arguments, _ = peers.prepare(next(peer for peer in peers.PEERS if peer.name == "gpt-125m"), 1, tmp_path, None)
+    monkeypatch.setattr(peers, "TEXT_BYTES", 100)
+    take_turns = Mock(return_value=[harness.Measured([1.0, 1.0], 1)] * 2)
+    monkeypatch.setattr(harness, "take_turns_in_processes", take_turns)
+    monkeypatch.setattr(peers, "_missing", lambda *_: None)
+    bench("peers gpt-125m-raf --rounds 2")
+    assert [arguments["recipe"].model.activation.name for _, arguments in take_turns.call_args.args] == ["raf", "gelu"]
+
+
+@pytest.mark.parametrize(
+    ("name", "millions"), [("gpt-1.5m", 1.5), ("gpt-13m", 13.1), ("gpt-125m", 124.4), ("bert-base", 109.8)]
+)
+def test_a_model_for_a_gpu_has_the_size_of_its_name(monkeypatch, tmp_path, name, millions):
+    monkeypatch.setattr(peers.packing, "prepare", lambda *_: None)
+    monkeypatch.setattr(peers, "TEXT_BYTES", 100)
+    arguments, _ = peers.prepare(next(peer for peer in peers.PEERS if peer.name == name), 1, tmp_path, None)
     recipe = arguments["recipe"]
     with torch.device("meta"):
         model = build(recipe.model, recipe.tokenizer.vocab_size, recipe.batch.length, seed=0)
-    assert sum(parameter.numel() for parameter in model.parameters()) == 124_439_808
+    assert round(sum(parameter.numel() for parameter in model.parameters()) / 1e6, 1) == millions
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from actbench.config.schema import HardwareSection
 from actbench.nn.moe.experts import _has_kernel
 from actbench.store.cuda import ASK_NVML, has_cuda
 from actbench.store.writer import environment
-from actbench.training.runtime.hardware import choose
+from actbench.training.runtime.hardware import choose, has_compiler
 from support.faults import refusal
 from support.pretraining import train
 
@@ -54,3 +54,14 @@ def test_bf16_is_never_emulated(monkeypatch, asked, has_bf16, expected):
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
     monkeypatch.setattr(torch.cuda, "is_bf16_supported", lambda including_emulation: has_bf16 or including_emulation)
     assert choose(HardwareSection(precision=asked)).facts()["precision"] == expected
+
+
+@pytest.mark.parametrize(
+    ("installed", "variable", "expected"),
+    [("gcc", None, True), ("cc", None, False), ("icx", "icx", True), ("gcc", "icx", False)],
+)
+def test_a_gpu_has_a_compiler_if_triton_would_find_one(monkeypatch, installed, variable, expected):
+    monkeypatch.setattr("actbench.training.runtime.hardware.find_spec", lambda name: Mock())
+    monkeypatch.setattr("shutil.which", lambda name: name == installed)
+    monkeypatch.setattr(os, "environ", {"CC": variable} if variable else {})
+    assert has_compiler("cuda") == expected

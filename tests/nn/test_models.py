@@ -14,7 +14,7 @@ from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.nn.gpt import Gpt
 from actbench.nn.heads import Classifier, Spans
-from actbench.nn.loss import CrossEntropy
+from actbench.nn.loss import ALIGNMENT, CrossEntropy
 from support.model_sections import CLOSE, LENGTH, VOCABULARY, act, bert_section, gpt_section, ids, randomized
 
 
@@ -199,3 +199,21 @@ def test_logits_keep_documents_apart_as_the_loss_does():
     documents = (torch.arange(tokens.shape[1]) >= 3).long().expand_as(tokens)
     loss = F.cross_entropy(model(tokens, documents=documents).flatten(0, 1), targets.flatten())
     torch.testing.assert_close(loss, model(tokens, targets, documents))
+
+
+@pytest.mark.parametrize("has_bias", [True, False])
+def test_a_padded_vocabulary_changes_no_loss_and_no_gradient(monkeypatch, has_bias):
+    hidden, targets, weight, bias = loss_inputs()
+    leaves = [hidden, weight, bias] if has_bias else [hidden, weight]
+
+    def results():
+        with torch.no_grad():
+            validation_loss = CrossEntropy()(hidden, targets, weight, bias if has_bias else None)
+        loss = CrossEntropy()(hidden, targets, weight, bias if has_bias else None)
+        return [validation_loss, loss, *torch.autograd.grad(loss, leaves)]
+
+    expected = results()
+    monkeypatch.setitem(ALIGNMENT, "cpu", ALIGNMENT["cuda"])
+    monkeypatch.setattr(F, "linear", linear := Mock(wraps=F.linear))
+    torch.testing.assert_close(results(), expected)
+    assert V % 64 and linear.call_args_list[0].args[1].shape == (V + -V % 64, D)

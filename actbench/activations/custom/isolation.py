@@ -215,6 +215,7 @@ def _torch_settings() -> list[Setting]:
         (DTYPE, torch.get_default_dtype, torch.set_default_dtype),
         (MATMUL_PRECISION, torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
         attribute(MATMUL_PRECISION, torch.backends, "fp32_precision"),
+        attribute(MATMUL_PRECISION, cudnn, "fp32_precision"),  # despite its name, CUDA's matmuls inherit it
         attribute(MATMUL_PRECISION, cuda.matmul, "fp32_precision"),
         attribute(MATMUL_PRECISION, mkldnn.matmul, "fp32_precision"),  # type: ignore[attr-defined]
         attribute("reductions in bf16", cuda.matmul, "allow_bf16_reduced_precision_reduction"),

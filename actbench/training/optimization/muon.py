@@ -14,7 +14,6 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.nn import functional as F
 
 from actbench.nn.attention import Attention
 from actbench.nn.block import FeedForward
@@ -39,6 +38,8 @@ Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
 
 class AdamWWithMuon(torch.optim.AdamW):
     """Trains the group named MUON with Muon and all others with AdamW. It is one optimiser, with one state to save."""
+
+    found_inf: Tensor | None = None  # 1 if the update is to be skipped, as for fused AdamW; see `UpdateGuard`
 
     def __init__(
         self,
@@ -65,31 +66,36 @@ class AdamWWithMuon(torch.optim.AdamW):
         return loss
 
     @torch.no_grad()
-    def _muon_step(self, weights: list[Tensor], lr: float, weight_decay: float) -> None:
+    def _muon_step(self, weights: list[Tensor], lr: float | Tensor, weight_decay: float) -> None:
+        shrink = 1 - lr * weight_decay
+        gradient_share = (1 - self.momentum) * (1 if self.found_inf is None else 1 - self.found_inf)
         by_shape: dict[torch.Size, list[tuple[Tensor, Tensor]]] = defaultdict(list)  # matrices with their updates
         for weight in weights:
             if weight.grad is None:
                 continue
-            update = self._with_momentum(weight, weight.grad)
+            update = self._with_momentum(weight, weight.grad, gradient_share)
             weight.grad = None
-            weight.mul_(1 - lr * weight_decay)
+            weight.mul_(shrink)
             for view in self.views.get(weight, [_whole]):
                 matrix = _wide(view(weight))
                 by_shape[matrix.shape].append((matrix, _wide(view(update))))
         for shape, pairs in by_shape.items():
             stack_size = max(1, MAX_STACK // shape.numel())
+            scale = torch.as_tensor(-lr * ADAMW_RMS * math.sqrt(shape[-1]), dtype=torch.float32, device=weight.device)
             for first in range(0, len(pairs), stack_size):
                 matrices, updates = zip(*pairs[first : first + stack_size], strict=True)
                 for matrix, step in zip(matrices, orthogonalized(torch.stack(updates).to(self.dtype)), strict=True):
-                    matrix.add_(step, alpha=-lr * ADAMW_RMS * math.sqrt(shape[-1]))
+                    matrix.addcmul_(step, scale)
 
-    def _with_momentum(self, weight: Tensor, gradient: Tensor) -> Tensor:
+    def _with_momentum(self, weight: Tensor, gradient: Tensor, gradient_share: float | Tensor) -> Tensor:
         """Adds the gradient to the weight's momentum, and returns Nesterov's update."""
         state = self.state[weight]
         if not state:  # `step` is included because AdamW cannot load a state without it
             state.update(step=torch.zeros(()), momentum=torch.zeros_like(weight))
-        state["momentum"] = F.hardshrink(state["momentum"].lerp_(gradient, 1 - self.momentum), NEGLIGIBLE)
-        return gradient.lerp(state["momentum"], self.momentum)
+        momentum = state["momentum"]
+        momentum.lerp_(gradient.nan_to_num_(0, 0, 0), gradient_share)  # even with a share of 0, a NaN would get in
+        torch.hardshrink(momentum, NEGLIGIBLE, out=momentum)
+        return gradient.lerp(momentum, self.momentum)
 
 
 def muon_dtype(device: str, precision: str) -> torch.dtype:

@@ -4,7 +4,7 @@ import math
 from typing import Any
 
 import torch
-from torch import nn
+from torch import Tensor, nn
 
 from actbench.activations import Activation
 from actbench.activations.whitening import WHITENING
@@ -130,10 +130,18 @@ def _group(
     }
 
 
+def move_learning_rates(optimizer: torch.optim.Optimizer, device: torch.device) -> None:
+    """Makes each group's learning rate a tensor on the device, so that work which is queued there can change it."""
+    dtype = torch.float64 if device.type == "cpu" else torch.float32  # what the device's fused AdamW computes with
+    for group in optimizer.param_groups:
+        group["lr"] = torch.full((), float(group["lr"]), dtype=dtype, device=device)
+
+
 def set_learning_rates(optimizer: torch.optim.Optimizer, section: ScheduleSection, progress: float) -> None:
     """Sets each group's learning rate for `progress`, the fraction of the budget that is used up."""
     for group in optimizer.param_groups:
-        group["lr"] = group["peak_lr"] * _lr_factor(section, progress, decays=group["schedule"] != "constant")
+        lr = group["peak_lr"] * _lr_factor(section, progress, decays=group["schedule"] != "constant")
+        group["lr"] = group["lr"].fill_(lr) if isinstance(group["lr"], Tensor) else lr
 
 
 def set_eps(optimizer: torch.optim.Optimizer, section: OptimizerSection, step: int) -> None:

@@ -214,6 +214,8 @@ def average_unsharded_gradients(model: nn.Module, world: World) -> None:
 
 def clip_gradients(parameters: list[nn.Parameter], limit: float) -> Tensor:
     """Scales the gradients so that their total norm is at most `limit`. Returns the norm before clipping."""
+    if parameters and all(parameter.grad is None for parameter in parameters):  # torch would return 0 on the CPU
+        return local(parameters[0]).new_zeros(())
     parameters = [parameter for parameter in parameters if parameter.grad is not None]
     sharded = [p for p in parameters if isinstance(p.grad, DTensor)]
     if not sharded:

@@ -156,7 +156,8 @@ def bf16_is_faster(device: str) -> bool:
 def has_compiler(device: str) -> bool:
     """Whether torch can compile: it needs a C++ compiler for the CPU, triton and a C compiler for CUDA."""
     if device == "cuda":
-        return find_spec("triton") is not None and any(map(shutil.which, ("cc", "gcc", "clang")))
+        names = [os.environ["CC"]] if "CC" in os.environ else ["gcc", "clang"]  # all that Triton tries
+        return find_spec("triton") is not None and any(map(shutil.which, names))
     return device == "cpu" and shutil.which(os.environ.get("CXX", USUAL_CXX)) is not None
 
 
@@ -283,11 +284,12 @@ def compiler_options() -> dict[str, Any]:
 
 def seed_generators(seed: int, device: torch.device) -> None:
     """Seeds the generators of torch that a model on this device may draw from."""
-    if device.type == "cpu":
-        # torch.manual_seed would format a stack trace for each kind of GPU that is not in use: 2 ms in every step.
-        torch.default_generator.manual_seed(seed)
-    else:
-        torch.manual_seed(seed)
+    # torch.manual_seed would format a stack trace for each kind of GPU that is not in use: 2 ms in every step.
+    torch.default_generator.manual_seed(seed)
+    if device.type == "cuda":
+        torch.cuda.manual_seed(seed)
+    elif device.type == "mps":
+        torch.mps.manual_seed(seed)
 
 
 def now(device: str) -> float:

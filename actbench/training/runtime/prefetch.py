@@ -2,6 +2,9 @@
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+
+import torch
 
 from actbench.data.tokens.batches import Batch
 from actbench.training.runtime.hardware import Hardware
@@ -51,5 +54,13 @@ class BlockPrefetcher:
 
 def prefetcher_for(hardware: Hardware, build: Callable[[int], list[Batch]]) -> Prefetcher | BlockPrefetcher:
     """Returns a threaded prefetcher, except on a single core, where a thread would only compete for the GIL."""
+    if hardware.device == "cuda":
+        return Prefetcher(partial(_pinned, build, torch.cuda.current_device()))
     has_one_core = hardware.device == "cpu" and hardware.threads == 1
     return BlockPrefetcher(build) if has_one_core else Prefetcher(build)
+
+
+def _pinned(build: Callable[[int], list[Batch]], gpu: int, step: int) -> list[Batch]:
+    """Returns `build(step)` in pinned memory, from which the GPU can copy while the host goes on."""
+    with torch.cuda.device(gpu):  # a new thread would use the first GPU, and take memory on it
+        return [{key: value.pin_memory() for key, value in batch.items()} for batch in build(step)]

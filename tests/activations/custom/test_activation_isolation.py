@@ -39,6 +39,7 @@ SETTINGS = [
     "torch.backends.cuda.matmul.allow_tf32 = True",
     "torch.backends.cuda.matmul.fp32_precision = 'tf32'",
     "torch.backends.fp32_precision = 'tf32'",
+    "torch.backends.cudnn.fp32_precision = 'tf32'",
     "torch.backends.cudnn.benchmark = True",
     "torch.backends.cuda.enable_flash_sdp(False)",
     "torch.use_deterministic_algorithms(True)",
@@ -68,6 +69,7 @@ def process_state():
     return [
         torch.ones(1).dtype, torch.ones(1).device, torch.is_grad_enabled(), torch.get_num_threads(),
         torch.get_float32_matmul_precision(), backends.cuda.matmul.allow_tf32, backends.fp32_precision,
+        backends.cuda.matmul.fp32_precision, backends.cudnn.fp32_precision,
         backends.cudnn.allow_tf32, backends.cudnn.benchmark, backends.cuda.flash_sdp_enabled(),
         torch.are_deterministic_algorithms_enabled(), torch.is_anomaly_enabled(), torch.is_autocast_enabled("cpu"),
         torch.tensor(1e-40).item(), torch.get_rng_state().tolist(), np.random.get_state()[1].tolist(), np.geterr(),
