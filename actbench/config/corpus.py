@@ -6,8 +6,7 @@ from pydantic import BeforeValidator, Field
 
 from actbench.config.section import Positive, PositiveFloat, Section
 
-# The largest allowed fraction of validation data that also occurs in the training data. It is not zero, because even
-# unrelated documents share some quotations and stock phrases.
+# Even unrelated documents quote the same passages. Up to this fraction of a scored text is taken for such quotations.
 MAX_OVERLAP_FRACTION = 0.02
 
 

@@ -14,6 +14,7 @@ class CorpusFacts(TypedDict, total=False):
     source: str
     files: list[FileFacts]
     text_field: str
+    held_out: list[int]  # the indices of the validation files, since 0.9
     parts: list[CorpusFacts]  # of a mixture
 
 
@@ -33,6 +34,17 @@ class PartFacts(TypedDict):
     splits: dict[str, TextSize]
 
 
+class CopyFacts(TypedDict):
+    """What was left out because held-out documents had copies in the training data."""
+
+    documents: int  # held-out documents with a copy
+    training_bytes: int
+    validation_tokens: int
+
+
+NO_COPIES = CopyFacts(documents=0, training_bytes=0, validation_tokens=0)
+
+
 class TokenFacts(TypedDict):
     """A corpus that has been tokenised and packed for training."""
 
@@ -42,6 +54,8 @@ class TokenFacts(TypedDict):
     splits: dict[str, TextSize]  # "train" and "validation"
     parts: NotRequired[list[PartFacts]]  # of a mixture, in the order of their tokens
     has_separator: NotRequired[bool]  # token files only: whether a token separates their documents
+    copies: NotRequired[CopyFacts]
+    packed_hash: NotRequired[str]  # `hash` before copies were left out of the validation tokens
 
 
 class SetFacts(TextSize):
@@ -49,3 +63,4 @@ class SetFacts(TextSize):
 
     hash: str
     corpus: CorpusFacts
+    copies: NotRequired[CopyFacts]

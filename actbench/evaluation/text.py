@@ -21,7 +21,7 @@ from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer import eos_strings, load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
-from actbench.evaluation.training_data import share_in_files, tokens_of, trained_share, trainings
+from actbench.evaluation.training_data import share_in_files, tokens_of, trained_copies, trainings
 from actbench.messages import muted
 from actbench.store import Run, identity_hash
 from actbench.store.run import HELD_OUT
@@ -126,14 +126,17 @@ class Text:
 
         After continued pre-training, this is the largest fraction over all of the model's training runs.
         """
+        if not self.files and "copies" in self.parent.info["data"]:  # they were left out before training
+            return 0.0
         shares = []
         for run in trainings(self.parent):
-            share = trained_share(run, lambda: self._tokens.ids, self.identity["text"], is_held_out=not self.files)
-            if share is None and self.files:
+            if copies := trained_copies(run, lambda: self._tokens.ids, self.identity["text"]):
+                shares.append(copies.share)
+            elif self.files:
                 with muted():
                     share = share_in_files(run, self._source().facts)
-            if share is not None:
-                shares.append(share)
+                if share is not None:
+                    shares.append(share)
         return max(shares, default=None)
 
     def _hash_of_files(self) -> str:
@@ -211,12 +214,12 @@ class Text:
 
     def _held_out(self) -> Tokens:
         data = tokens_of(self.parent)
-        if isinstance(data.validation, FileTokens):
-            return self._decoded(data.validation)
         if "parts" in data.facts:
             sizes = [part["splits"]["validation"] for part in data.facts["parts"]]
             bytes_per_token = np.average([size["bytes"] / size["tokens"] for size in sizes], weights=data.weights)
             return Tokens(data.validation, round(bytes_per_token * len(data.validation)), None, mixture=data)
+        if isinstance(data.validation, FileTokens):
+            return self._decoded(data.validation)
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
 
 

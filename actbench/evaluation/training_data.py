@@ -1,21 +1,20 @@
 """Finds the tokens that a finished run was trained on, and how much of an evaluation corpus occurs among them."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
 from actbench.config.corpus import Corpus, HubCorpus, MixtureCorpus
-from actbench.data import cache
-from actbench.data.corpus.split_names import validation_files
+from actbench.data.corpus.split_names import held_out_files
 from actbench.data.facts import TokenFacts
-from actbench.data.tokens.contamination import share_in_training
+from actbench.data.tokens.contamination import CopiedTokens, copied_tokens
 from actbench.data.tokens.packing import TokenData, cached_tokens, prepare
 from actbench.data.tokens.token_files import Packed
-from actbench.data.tokens.tokenizer import load
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER
-from actbench.legacy.builtin_corpus import builtin_corpus_of
+from actbench.legacy.corpora import corpus_as_in
 from actbench.messages import muted
 from actbench.store import Run
 from actbench.store.lineage import lineage
@@ -33,18 +32,49 @@ def tokens_hash(run: Run) -> str:
     return run.info["data"].get("tokens_hash", run.info["data"]["hash"])
 
 
-def tokens_of(run: Run, *, download: bool = True) -> TokenData:
+def _packed_hash(run: Run) -> str:
+    """Returns the `hash` of the run's TokenData before copies were left out of its validation tokens."""
+    recorded: Mapping[str, Any] = run.info["data"]
+    return str(recorded.get("packed_hash", tokens_hash(run)))
+
+
+def tokens_of(run: Run) -> TokenData:
     """Returns the tokens that the run was trained and validated on: from the cache, or packed again.
 
-    Raises BadInput if its corpus is gone or has changed, or is on the hub and `download` is false.
+    Raises BadInput if its corpus is gone or has changed.
     """
+    data = packed_tokens_of(run)
+    if data.hash != tokens_hash(run):
+        with muted():
+            data = data.without_own_copies()
+            for ancestor in reversed(trainings(run)[1:]):
+                data = unseen_by(ancestor, data) or data
+    if data.hash != tokens_hash(run):
+        message = f"the validation data of {run.id} depends on the corpus of an earlier run, which is missing"
+        raise BadInput(Problem(message, hint="give a corpus with --corpus"))
+    return data
+
+
+def unseen_by(run: Run, data: TokenData) -> TokenData | None:
+    """Leaves the copies of a run's training data out of the validation tokens. None if that data is unavailable."""
+    if data.hash == tokens_hash(run):
+        return data
+    copies = trained_copies(run, lambda: data.validation, data.hash)
+    return None if copies is None else data.without(copies, f"{run.id} was")
+
+
+def packed_tokens_of(run: Run, *, download: bool = True) -> TokenData:
+    """Like `tokens_of`, with all validation tokens. Unless `download`, a corpus on the hub must be in the cache."""
     recorded: Mapping[str, Any] = run.info["data"]
-    if data := cached_tokens(tokens_hash(run)):
-        of_run = {key: recorded[key] for key in ("corpus", "parts") if key in recorded}
-        return replace(data, facts=cast(TokenFacts, {**data.facts, **of_run}))
+    wanted = _packed_hash(run)
+    if data := cached_tokens(wanted):
+        facts: dict[str, Any] = {**data.facts, "corpus": recorded.get("corpus", {})}
+        for part, of_run in zip(facts.get("parts", ()), recorded.get("parts", ()), strict=False):
+            part["weight"] = of_run["weight"]
+        return replace(data, facts=cast(TokenFacts, facts))
 
     # A run may have inherited its tokens from a run that it continues. Only that run's recipe reproduces them.
-    *_, first = (ancestor for ancestor in trainings(run) if tokens_hash(ancestor) == tokens_hash(run))
+    *_, first = (ancestor for ancestor in trainings(run) if _packed_hash(ancestor) == wanted)
     recipe = first.recipe
     if not download and any(isinstance(part, HubCorpus) for part in getattr(recipe.corpus, "parts", [recipe.corpus])):
         raise BadInput(Problem(f"the corpus of {run.id} is not in the cache"))
@@ -52,13 +82,16 @@ def tokens_of(run: Run, *, download: bool = True) -> TokenData:
     if settings.file is not None:  # the original file may have been moved or removed
         settings = settings.model_copy(update={"file": str(run.file(TOKENIZER))})
     fraction = recipe.validation.fraction
-    with builtin_corpus_of(first):
+    with corpus_as_in(first):
         data = prepare(recipe.corpus, settings, fraction)
         for corpus, document_characters in _earlier_readings(recipe.corpus):
-            if data.hash != tokens_hash(run):
+            if data.hash != wanted:
                 with muted():
                     data = prepare(corpus, settings, fraction, document_characters=document_characters)
-    if data.hash != tokens_hash(run):
+    if data.hash != wanted:
+        with muted(), suppress(BadInput):  # 0.8 may have removed the same copies as today's rule
+            data = prepare(recipe.corpus, settings, fraction)
+    if data.hash != wanted:
         changed = "has changed since it was trained, or is now read or split differently"
         raise BadInput(Problem(f"the corpus of {run.id} {changed}", hint="give a corpus with --corpus"))
     return data
@@ -78,22 +111,19 @@ def _switched_on(corpus: Corpus, key: str) -> Corpus:
     return corpus.model_copy(update={key: True}) if hasattr(corpus, key) else corpus
 
 
-def trained_share(run: Run, text: Callable[[], Packed], text_hash: str, *, is_held_out: bool = False) -> float | None:
-    """Returns the fraction of a corpus that occurs in the run's own training tokens; None if those are unavailable.
+def trained_copies(run: Run, text: Callable[[], Packed], text_hash: str) -> CopiedTokens | None:
+    """Returns the copies of the run's own training tokens among a text's tokens; None if the former are unavailable.
 
-    `text` returns the corpus's tokens, and is called only if the result is not cached. `is_held_out` says that the
-    tokens were split off the training corpus, in which case shared boilerplate does not count.
+    `text` returns the tokens, and is called only if the result is not cached.
     """
-    key = [tokens_hash(run), text_hash, is_held_out, "trained share"]
-    if remembered := cache.recall(key):
-        return float(remembered)
+
+    def train() -> Packed:
+        return packed_tokens_of(run, download=False).train
+
     try:
-        train = tokens_of(run, download=False).train
+        return copied_tokens(text, text_hash, train, _packed_hash(run), run.file(TOKENIZER))
     except BadInput:
         return None
-    share = share_in_training(text(), train, load(run.file(TOKENIZER)), ignore_boilerplate=is_held_out)
-    cache.remember(key, str(share))
-    return share
 
 
 def texts_of(run: Run) -> set[str]:
@@ -115,13 +145,8 @@ def training_texts(sources: Iterable[Mapping[str, Any]]) -> set[str]:
     return texts
 
 
-def held_out_files(source: Mapping[str, Any]) -> tuple[int, ...]:
-    """Returns the indices of the files whose names mark them as validation data."""
-    return validation_files([Path(file["path"]) for file in source.get("files", ())])
-
-
 def share_in_files(run: Run, source: Mapping[str, Any]) -> float | None:
-    """Estimates `trained_share` from file hashes if the run's tokens are unavailable. None if no file is shared."""
+    """Estimates from file hashes how much of a source the run was trained on. None if no file is shared."""
     sizes = {file["sha256"]: Path(file["path"]).stat().st_size for file in source.get("files", ())}
     n_trained = sum(sizes[sha256] for sha256 in sizes.keys() & texts_of(run))
     return n_trained / sum(sizes.values()) if n_trained else None

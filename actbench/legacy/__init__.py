@@ -1,7 +1,7 @@
 """Support for data stored by earlier releases. Nothing here keeps old Python APIs working.
 
     compat.py            finds a planned run that is stored under another name, and lists the bugs that affected a run
-    builtin_corpus.py    the built-in corpus that releases up to 0.8 extracted from the installed packages
+    corpora.py           corpora as releases up to 0.8 read them: their built-in corpus, splits and copies
     corrected.py         loads custom code by the rules of the release that trained it
     block_arguments.py   the constructor arguments that 0.2 passed to a custom block
     positions.py         continued pre-training runs that truncated the model's context length

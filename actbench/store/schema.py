@@ -83,6 +83,7 @@ class DataRecord(Hashed, total=False):
     vocabulary_size: int
     parts: list[MixturePart]
     validation_sets: Mapping[str, Hashed]
+    copies: Mapping[str, int]  # what was left out as a copy of held-out data, since 0.9; see `data.facts.CopyFacts`
     # Only for an imported Lightning checkpoint that deviates from its recipe: the deviations, and the hash of its
     # tokens. `hash` is then computed from these two keys.
     departures: list[str]

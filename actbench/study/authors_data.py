@@ -17,7 +17,7 @@ from actbench.evaluation.evaluate import Evaluation
 from actbench.evaluation.load import TOKENIZER
 from actbench.evaluation.perplexity import with_remainder
 from actbench.evaluation.training_data import tokens_hash
-from actbench.legacy.builtin_corpus import versions_of
+from actbench.legacy.corpora import versions_of
 from actbench.store import Run, identity_hash
 from actbench.study.follow_ups import (
     FinetuneFollowUp,

@@ -6,7 +6,7 @@ from pathlib import Path
 from actbench.config import Recipe
 from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus
 from actbench.data.corpus.listing import expand
-from actbench.data.corpus.split_names import validation_files
+from actbench.data.corpus.split_names import named_splits
 from actbench.data.hub import is_downloaded, was_opened
 from actbench.data.tokens.packing import needs_download
 from actbench.data.tokens.token_files import all_or_no_token_files, open_token_file
@@ -78,8 +78,8 @@ def _corpus_size(corpus: Corpus, recipe: Recipe, vocabulary: int) -> tuple[int |
     if not all_or_no_token_files(paths):
         in_files = int(sum(path.stat().st_size for path in paths) / text_bytes(recipe, 1))
         return None, packing_bytes(recipe, min(in_files, limit or in_files))
-    held_out = validation_files(paths)
-    tokens = sum(open_token_file(path, vocabulary).length for i, path in enumerate(paths) if i not in held_out)
+    held_out = named_splits(paths, getattr(corpus, "files", ())).held_out
+    tokens = sum(open_token_file(path, vocabulary).length for path in paths if path not in held_out)
     if not held_out:
         tokens = int(tokens * (1 - recipe.validation.fraction))
     return min(tokens, limit or tokens), 0  # token files are read in place

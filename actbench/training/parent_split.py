@@ -1,22 +1,23 @@
 """Ensures that continued pre-training never validates on data that an earlier run of the model was trained on."""
 
-from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from actbench.config import Recipe
 from actbench.config.corpus import MAX_OVERLAP_FRACTION
+from actbench.data.corpus.split_names import held_out_files
 from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe, source_facts
-from actbench.errors import BadInput, Problem
+from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.training_data import (
-    held_out_files,
+    packed_tokens_of,
     share_in_files,
     texts_of,
     tokens_hash,
-    tokens_of,
-    trained_share,
+    trained_copies,
     training_texts,
     trainings,
+    unseen_by,
 )
 from actbench.messages import NOTICE, log
 from actbench.store import Run
@@ -26,7 +27,8 @@ from actbench.store.lineage import parent_of
 def prepare_with_parent(recipe: Recipe, runs: Path) -> tuple[Recipe, TokenData, dict[str, ValidationSet]]:
     """Like `prepare_recipe`, but keeps the train/validation split of an ancestor run that used the same corpus.
 
-    Also returns the recipe with that split. Raises BadInput if the model was trained on the validation data.
+    Also returns the recipe with that split. Copies of an ancestor's training data are left out of the validation data.
+    Raises BadInput if too little is left.
     """
     parent = parent_of(recipe, runs)
     if parent is None:
@@ -41,15 +43,13 @@ def prepare_with_parent(recipe: Recipe, runs: Path) -> tuple[Recipe, TokenData, 
     if relatives and _has_same_corpus(relatives[0], recipe, sources):
         tokens = _with_split_of(relatives[0], tokens)
 
-    for run in ancestors:
-        shares = {"corpus": _held_out_share(run, tokens)}
-        for name, text in sets.items():
-            shares[f"validation.sets.{name}"] = _share_of_set(run, text)
-        _check(run, shares)
-        if shares["corpus"] is None:
+    for run in reversed(ancestors):  # in the order in which `tokens_of` repeats this
+        unseen = unseen_by(run, tokens)
+        if unseen is None:
             _check_cannot_overlap(run, sources, is_relative=run in relatives)
-        if None in shares.values():
             log.log(NOTICE, f"the corpus of {run.id} is missing, so the validation data is only compared by file hash")
+        tokens = unseen or tokens
+        sets = {name: _unseen_set(run, name, text) for name, text in sets.items()}
     return recipe, tokens, sets
 
 
@@ -76,36 +76,29 @@ def _with_split_of(run: Run, tokens: TokenData) -> TokenData:
     In that case, returns the run's own tokenised corpus, provided that the run was not trained on its validation split
     too. The two splits can differ because, with `max_tokens`, a split depends on the tokenizer.
     """
-    share = _held_out_share(run, tokens)
+    share = 0.0 if tokens.hash == tokens_hash(run) else _trained_share(run, tokens)
     if share is None or share <= MAX_OVERLAP_FRACTION:
         return tokens
-    own = tokens_of(run)
-    own_share = trained_share(run, lambda: own.validation, own.hash, is_held_out=True)
+    own = packed_tokens_of(run).without_own_copies()
+    own_share = _trained_share(run, own)
     return own if own_share is not None and own_share <= MAX_OVERLAP_FRACTION else tokens
 
 
-def _held_out_share(run: Run, tokens: TokenData) -> float | None:
+def _trained_share(run: Run, tokens: TokenData) -> float | None:
     """The share of the held-out tokens that the run was trained on; None if that is not known."""
-    if tokens.hash == tokens_hash(run):
-        return 0.0
-    return trained_share(run, lambda: tokens.validation, tokens.hash, is_held_out=True)
+    copies = trained_copies(run, lambda: tokens.validation, tokens.hash)
+    return None if copies is None else copies.share
 
 
-def _share_of_set(run: Run, text: ValidationSet) -> float | None:
-    share = trained_share(run, lambda: text.tokens, text.facts["hash"])
-    return share_in_files(run, text.facts["corpus"]) if share is None else share
-
-
-def _check(run: Run, shares: Mapping[str, float | None]) -> None:
-    """Raises BadInput if the run was trained on the validation data.
-
-    `shares` maps the key of each validation set to the fraction of it that the run was trained on, or None if unknown.
-    """
-    for key, share in shares.items():
-        if share is not None and share > MAX_OVERLAP_FRACTION:
+def _unseen_set(run: Run, name: str, text: ValidationSet) -> ValidationSet:
+    """Returns a validation set without the copies of the run's training data. Raises BadInput if too little is left."""
+    with rewriting_problems(lambda problem: replace(problem, key=f"validation.sets.{name}")):
+        if copies := trained_copies(run, lambda: text.tokens, text.facts["hash"]):
+            return text.without(copies, f"{run.id} was")
+        if share := share_in_files(run, text.facts["corpus"]):
             message = f"{run.id} was trained on {share:.0%} of the validation data"
-            hint = "validate on other data, such as a valid.txt beside train.txt; to extend the corpus, use a mixture"
-            raise BadInput(Problem(message, key=key, hint=hint))
+            raise BadInput(Problem(message, hint="validate on other files"))
+    return text
 
 
 def _check_cannot_overlap(run: Run, sources: list[dict[str, Any]], *, is_relative: bool) -> None:

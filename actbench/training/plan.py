@@ -16,7 +16,7 @@ from actbench.data.tokens.batches import Batch, Mixed, Sequences, TrainingStream
 from actbench.data.tokens.packing import TokenData, ValidationSet
 from actbench.errors import BadInput, Problem
 from actbench.legacy import compat
-from actbench.legacy.builtin_corpus import builtin_corpus_of, unfinished_on_extracted_corpus
+from actbench.legacy.corpora import corpus_as_in, unfinished_before_0_9
 from actbench.legacy.positions import with_stored_positions
 from actbench.messages import log, muted
 from actbench.nn.size import size, with_gelu
@@ -171,18 +171,19 @@ def plan(recipe: Recipe, runs: Path, *, shares_code: bool = False) -> Plan:
 
 
 def plan_resumed(recipe: Recipe, runs: Path) -> Plan:
-    """Like `plan`, but also finds the recipe's unfinished run on the built-in corpus of an earlier release."""
+    """Like `plan`, but also finds the recipe's unfinished run on data that an earlier release read differently."""
     planned = plan(recipe, runs)
     if planned.folder.exists():
         return planned
-    for run in unfinished_on_extracted_corpus(runs, name_prefix(recipe)):
+    for run in unfinished_before_0_9(runs, name_prefix(recipe)):
         try:
-            with builtin_corpus_of(run), muted():
+            with corpus_as_in(run), muted():
                 earlier = plan(recipe, runs)
         except BadInput as error:
             log.warning(f"cannot resume {run.id}: {error}")
             continue
         if earlier.folder.name == run.id:
+            log.warning(f"{run.id} continues on its data as an earlier release read it; a new run would differ")
             return earlier
     return planned
 

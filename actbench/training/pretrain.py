@@ -21,7 +21,7 @@ from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, Diverged, Leaked, Problem, stderr_can_redraw
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import accuracy, likelihood
-from actbench.legacy.builtin_corpus import builtin_corpus_of
+from actbench.legacy.corpora import corpus_as_in
 from actbench.messages import log, muted
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
@@ -90,7 +90,7 @@ def _as_started(planned: Plan) -> Plan:
 
 
 def _pretrain_in_worker(recipe: Recipe, folder: Path, precision: str, resume: bool) -> None:
-    with builtin_corpus_of(Run(folder)), muted():
+    with corpus_as_in(Run(folder)), muted():
         planned = plan(recipe, folder.parent)
     pretrain(replace(planned, hardware=replace(planned.hardware, precision=precision)), resume=resume)
 

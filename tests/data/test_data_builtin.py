@@ -18,7 +18,7 @@ from actbench.evaluation.training_data import tokens_of
 from actbench.store import Run
 from support.commands import command
 from support.faults import refusal
-from support.pretraining import plan_run, results, train
+from support.pretraining import as_before_0_9, plan_run, results, train
 from support.tiny import prose
 
 BUILTIN = "corpus={source: builtin}"
@@ -66,7 +66,7 @@ def train_on_extracted_corpus(recipe):
     """Trains a run as 0.8 did."""
     facts = {"source": "builtin", "versions": VERSIONS}
     source = Source("the builtin corpus", facts, facts, numbered(lambda: EXTRACTED))
-    with mock.patch.object(builtin, "source", lambda: source):
+    with mock.patch.object(builtin, "source", lambda: source), as_before_0_9():
         return train(recipe, BUILTIN)
 
 

@@ -16,7 +16,7 @@ import pytest
 from actbench.config.corpus import FilesCorpus
 from actbench.data.corpus import documents
 from actbench.data.corpus.documents import files_source
-from actbench.data.corpus.split_names import check_none_is_missed, validation_files
+from actbench.data.corpus.split_names import check_none_is_missed, named_splits
 from actbench.evaluation.text import Text
 from actbench.messages import sent_to
 from actbench.store import identity_hash
@@ -156,8 +156,8 @@ def test_a_small_text_beside_a_large_file_of_unknown_format_is_not_the_corpus():
 
 def test_a_validation_file_among_many_shards_is_not_trained_on():
     shards = [Path(f"part-{number}.jsonl") for number in range(9)]
-    assert refusal(check_none_is_missed, [*shards, Path("validation.jsonl")]).startswith("validation.jsonl: ")
-    check_none_is_missed([*shards, Path("validation.md")])
+    assert refusal(check_none_is_missed, [*shards, Path("validation.jsonl")], ()).startswith("validation.jsonl: ")
+    check_none_is_missed([*shards, Path("validation.md")], ())
 
 
 def test_numbers_are_text_and_empty_shards_pictures_and_metadata_are_skipped():
@@ -368,11 +368,33 @@ ORDINARY = [
 def test_a_validation_file_is_held_out_beside_a_training_file_and_else_refused():
     for names in (*HELD_OUT, *REFUSED, *ORDINARY):
         paths = [*map(Path, names.split())]
-        assert validation_files(paths) == ((len(paths) - 1,) if names in HELD_OUT else ()), names
+        assert named_splits(paths).held_out == ({paths[-1]} if names in HELD_OUT else set()), names
         if names in REFUSED:
-            assert refusal(check_none_is_missed, paths).startswith(f"{paths[-1]}: "), names
+            assert refusal(check_none_is_missed, paths, ()).startswith(f"{paths[-1]}: "), names
         else:
-            check_none_is_missed(paths)
+            check_none_is_missed(paths, [len(paths) - 1] if names in HELD_OUT else [])
+
+
+def held_out_names(*patterns):
+    source = files_source(list(patterns))
+    check_none_is_missed(source.paths, source.held_out)
+    return [str(source.paths[number]) for number in source.held_out]
+
+
+@pytest.mark.parametrize("pattern", ["code/**/*.*", "code/*/*.*", "code/b/*.py"])
+def test_scripts_and_pages_below_the_top_level_name_no_splits(pattern):
+    write_names(*(f"code/a/{n}.py" for n in range(9)), "code/b/train.py", "code/b/eval.py")
+    write_names("code/docs/training.md", "code/docs/evaluation.md")
+    assert held_out_names(pattern) == []
+
+
+def test_data_files_below_the_top_level_are_refused_until_their_folder_is_named():
+    write_names(*(f"c/{language}/{split}.txt" for language in ("de", "en") for split in ("train", "valid")))
+    assert refusal(held_out_names, "c").startswith("c/de/valid.txt: corpus.files: is named for validation, but only")
+    for patterns in (["c/de", "c/en"], ["c/*"], ["c/*/train.txt", "c/*/valid.txt"]):
+        assert held_out_names(*patterns) == ["c/de/valid.txt", "c/en/valid.txt"]
+    write_names("only/child/train.txt", "only/child/valid.txt")
+    assert held_out_names("only") == ["only/child/valid.txt"]
 
 
 @pytest.mark.parametrize("layout", ["c/{}.txt", "c/wiki.{}.txt", "c/{}/part-0.txt"])

@@ -100,6 +100,7 @@ def test_the_tokens_of_a_text_never_change():
 def test_memory_does_not_grow_with_the_text(monkeypatch, name):
     """Memory is constant in a document's length and in new words, and grows by a few bytes per document."""
     sizes = {"corpus.documents.BLOCK": 12, "corpus.shards.BLOCK": 12, "corpus.shards.SHARD_BYTES": 16}
+    sizes["copies.BATCH"] = 12
     for constant, bits in {"ENCODED_BLOCK": 12, "SEARCHED": 14, "_MAX_WORDS": 10}.items():
         sizes[f"tokens.document_encoder.{constant}"] = bits
     for constant, bits in sizes.items():

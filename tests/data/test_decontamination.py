@@ -34,7 +34,8 @@ def pack(files, settings=TRAINED, **keys):
 
 def words(data, split):
     tokenizer = load(data.tokenizer_file)
-    return " ".join(tokenizer.decode(np.asarray(getattr(data, split)).tolist()).replace("<|endoftext|>", " ").split())
+    text = tokenizer.decode(np.asarray(getattr(data, split)).tolist(), skip_special_tokens=False)
+    return " ".join(text.replace("<|endoftext|>", " ").split())
 
 
 def leaks(data):
@@ -87,11 +88,64 @@ def test_two_splits_of_the_same_text_are_refused():
 
 def test_a_text_many_times_over_is_no_boilerplate():
     assert not leaks(pack({"again.txt": (VALID + "\n") * 50}))
+    clean = pack({"train.txt": TRAIN, "valid.txt": VALID})
+    assert pack({"train.txt": TRAIN + (VALID + "\n") * 20, "valid.txt": VALID}).hash == clean.hash
+
+
+TEMPLATE = prose(2, 150) + "\n\n"  # most of each document
+
+
+@pytest.mark.parametrize("join", [rows, "\n".join], ids=["rows", "one text"])
+@pytest.mark.parametrize("n_words", [2, 60])
+def test_a_template_is_trained_on(join, n_words):
+    texts = [TEMPLATE + prose(seed, n_words) for seed in range(10, 110)]
+    suffix = "jsonl" if join is rows else "txt"
+    data = pack({f"train.{suffix}": join(texts[:90]), f"valid.{suffix}": join(texts[90:])})
+    assert words(data, "train").split() == " ".join(texts[:90]).split()
+    assert data.facts["copies"] == {"documents": 0, "training_bytes": 0, "validation_tokens": 0}
+
+
+def test_only_a_copy_loses_its_template_and_that_is_recorded():
+    texts = [TEMPLATE + "tell me about the " + text for text in DOCUMENTS]
+    clean = pack({"train.jsonl": rows(texts[:50]), "valid.jsonl": rows(texts[50:])})
+    copies = [f'"{text}!"' for text in texts[60:]]
+    data = pack({"train.jsonl": rows([*texts[:50], *copies]), "valid.jsonl": rows(texts[50:])})
+    assert data.hash == clean.hash
+    assert data.facts["copies"] == {"documents": 40, "training_bytes": len("".join(copies)), "validation_tokens": 0}
+
+
+def test_a_held_out_file_with_nothing_but_the_licence_does_not_cut_it_from_the_others():
+    texts = [TEMPLATE + text for text in DOCUMENTS]
+    data = pack({"train.jsonl": rows([TEMPLATE, *texts[:90]]), "valid.jsonl": rows([TEMPLATE, *texts[90:]])})
+    assert words(data, "train").split() == " ".join(texts[:90]).split()
+
+
+def test_exactly_the_copy_is_removed_from_a_longer_document_also_across_blocks(monkeypatch):
+    monkeypatch.setattr(shards, "BLOCK", 700)
+    copied = "\u00c4 " + VALID + " \u00e9"
+    data = pack({"train.txt": f"{TRAIN}Before it. \u201c{copied}.\u201d After it.", "valid.txt": copied})
+    assert words(data, "train").split() == f"{TRAIN}Before it. After it.".split()
+
+
+def test_the_shuffled_lines_of_a_validation_file_are_removed():
+    lines = [f"Line {number} is about the {number**2}th stone" for number in range(100, 500)]
+    data = pack({"train.txt": "\n".join(lines), "valid.txt": "\n".join(lines[::-4])})
+    assert words(data, "train") == " ".join(line for line in lines if line not in lines[::-4])
+
+
+def test_a_later_part_of_a_mixture_loses_just_its_copy():
+    def mixture(second):
+        for name, text in {"train.txt": TRAIN, "valid.txt": VALID, "b_train.text": second, "b_val.text": "b c"}.items():
+            Path(name).write_text(text)
+        parts = [{"source": "files", "files": [files], "weight": 1} for files in ("*.txt", "*.text")]
+        return packing.prepare(MixtureCorpus(source="mixture", parts=parts), TRAINED, 0.1)
+
+    assert mixture(prose(5, 900) + "\n" + VALID).hash == mixture(prose(5, 900) + "\n").hash
 
 
 def test_a_shared_quotation_changes_nothing():
-    quotation = prose(2, 60)
-    data = pack({"train.txt": TRAIN + quotation, "valid.txt": prose(3, 5000) + quotation})
+    quotation = prose(2, 200)
+    data = pack({"train.txt": TRAIN + quotation, "valid.txt": prose(3, 20_000) + quotation})
     assert words(data, "train").split() == (TRAIN + quotation).split()
 
 

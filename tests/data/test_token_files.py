@@ -16,12 +16,14 @@ import yaml
 from actbench.data.tokens import token_files
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.order import Computed
+from actbench.data.tokens.packing import pack_texts
 from actbench.errors import RunFailed
 from actbench.evaluation.text import Text
 from actbench.training.results import unigram_loss
 from support.commands import command
 from support.faults import refusal
 from support.pretraining import killed_after, plan_run, results, train
+from support.tiny import prose
 
 LETTERS = "\n abcdefghijklmnopqrstuvwxy\u00e9"
 IDS = np.random.default_rng(0).integers(0, len(LETTERS), 5000)
@@ -86,9 +88,38 @@ def test_without_a_validation_file_the_last_tokens_are_held_out(recipe):
     assert splits_of(planned) == [TRAIN[:999].tolist(), TRAIN[3600:].tolist()]
 
 
-def test_a_file_with_the_held_out_ids_is_refused(recipe):
+def test_files_that_leave_too_little_to_validate_on_are_refused(recipe):
     Path("data/whole.bin").write_bytes(bare(IDS))
-    assert refusal(plan_run, recipe).startswith("data/whole.bin: corpus.files: 100% of the held-out tokens")
+    assert "would be trained on 100% of the validation data" in refusal(plan_run, recipe)
+
+
+@pytest.fixture
+def web(tiny_recipe, decoder, write, monkeypatch):
+    """A recipe for shards with a header in every document and with copies of three; and the ids that are no copy."""
+    monkeypatch.setattr("actbench.data.tokens.contamination.SPELT_AT_ONCE", 999)
+    tokenizer = decoder.file("tokenizer.json")
+    texts = [f"{prose(0, 80)}\n\u0416\u0443\u043a\u2019 {prose(seed, 20 * (1 + seed % 9))}" for seed in range(1, 61)]
+    copied = [texts[0], texts[7], texts[8]]
+    Path("web").mkdir()
+    pack_texts(tokenizer, texts[:20]).tofile("web/val.bin")
+    pack_texts(tokenizer, [*texts[20:], *map(str.upper, copied)]).tofile("web/train.bin")
+    recipe = tiny_recipe("gpt", corpus={"files": ["web"]}, tokenizer={"file": str(tokenizer)})
+    return recipe, pack_texts(tokenizer, [text for text in texts[:20] if text not in copied]).tolist()
+
+
+def test_copies_are_left_out_of_the_validation_ids_and_recorded(web, tmp_path, monkeypatch):
+    recipe, own = web
+    with monkeypatch.context() as once:
+        planned = plan_run(recipe, "validation.sets={again: [web/val.bin]}")
+        once.setattr("actbench.data.tokens.contamination.find_copies", lambda *_: pytest.fail("searched again"))
+        run = train(recipe, "budget.steps=1")
+    assert splits_of(planned) == [np.fromfile("web/train.bin", "<u2").tolist(), own]
+    assert np.asarray(planned.sets["again"].tokens).tolist() == own
+    n_left_out = len(np.fromfile("web/val.bin", "<u2")) - len(own)
+    assert run.info["data"]["copies"] == {"documents": 3, "training_bytes": 0, "validation_tokens": n_left_out}
+    assert run.info["data"]["splits"]["validation"]["tokens"] == len(own)
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "empty"))
+    assert np.asarray(Text(run, ()).sequences()[1].ids).tolist() == own
 
 
 def test_a_run_is_named_by_the_ids_wherever_they_are(recipe):
@@ -171,13 +202,12 @@ def test_the_unigram_loss_of_large_files_is_that_of_an_evenly_spaced_sample(reci
 
 
 @pytest.mark.slow
-def test_memory_does_not_grow_with_the_files(recipe, monkeypatch):
+def test_memory_does_not_grow_with_the_training_files(recipe, monkeypatch):
     monkeypatch.setattr(token_files, "READ_AT_ONCE", 1 << 14)
     monkeypatch.setattr("actbench.training.results.COUNTED_AT_ONCE", 1 << 14)
 
     def peak(copies):
-        for name, ids in (("train", TRAIN), ("val", VAL)):
-            Path(f"data/{name}.bin").write_bytes(bare(ids) * copies)
+        Path("data/train.bin").write_bytes(bare(TRAIN) * copies)
         tracemalloc.start()
         planned = plan_run(recipe, "batch.length=8")
         planned.stream.batch(0), unigram_loss(planned)

@@ -3,6 +3,8 @@
 import json
 import signal
 import time
+from contextvars import ContextVar
+from unittest import mock
 
 from actbench.config import load_recipe
 from actbench.messages import sent_to
@@ -50,6 +52,11 @@ def started(recipe, runs, step, timeout=200):  # a slow machine compiles for mor
                 return process
         time.sleep(0.005)
     raise AssertionError(f"never reached step {step}: {process.communicate(timeout=0)[1]}")
+
+
+def as_before_0_9():
+    """Within the block, runs are trained and recorded as by 0.8 where it found too few copies to act."""
+    return mock.patch("actbench.legacy.corpora._selected", ContextVar("selected", default={}))  # noqa: B039
 
 
 def killed_after(step, recipe, runs):

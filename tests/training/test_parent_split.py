@@ -6,6 +6,8 @@ import shutil
 import numpy as np
 import pytest
 
+from actbench.data.corpus.split import split_hash
+from actbench.data.tokens.packing import pack_texts
 from actbench.evaluation.training_data import tokens_of
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
@@ -58,6 +60,30 @@ def test_the_parents_training_text_is_refused_for_validation_in_any_form(further
     other = {"files": [str(write(prose(0, 3000), "other.txt"))]}
     sets = {"sets": {"old": joined["files"]}}
     assert "validation.sets.old: " in refusal(lambda: further(decoder, corpus=other, validation=sets))
+
+
+@pytest.mark.parametrize("is_mixture", [False, True])
+def test_a_few_of_the_parents_documents_are_left_out_of_the_validation_data(
+    tiny_recipe, decoder, corpus_file, write, tmp_path, is_mixture
+):
+    texts = [json.loads(line)["text"] for line in corpus_file.read_text().splitlines()]
+    seen, new = [text for text in texts if split_hash(text) >= 0.1][:3], [prose(seed, 60) for seed in range(1, 9)]
+    files = [str(write(prose(0, 3000), "train.txt")), str(write(json.dumps([*new, *seen]), "valid.json"))]
+    corpus = {"source": "files", "files": files}
+    if is_mixture:
+        other = {"source": "files", "files": [str(write(prose(9, 3000), "other.txt"))]}
+        corpus = {"source": "mixture", "parts": [corpus | {"weight": 1}, other | {"weight": 1}]}
+
+    def planned(parent):
+        overrides = [f"corpus={json.dumps(corpus)}", "budget.steps=1"]
+        return plan(warm_start_recipe(tiny_recipe("gpt"), overrides, parent), tmp_path / "runs")
+
+    child = pretrain(planned(decoder), resume=False)
+    data = tokens_of(child)
+    validation = np.asarray(data.validation[data.spans("validation")[0]])
+    assert np.array_equal(validation, pack_texts(data.tokenizer_file, new))
+    assert child.info["data"]["copies"]["documents"] == 3
+    assert planned(child).tokens.hash == data.hash == child.info["data"]["hash"]
 
 
 def test_a_grandparent_counts_too(further, decoder, corpus_file, write):

@@ -10,6 +10,7 @@ import pytest
 
 from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.two_runs import side_by_side
+from actbench.data.corpus.split import split_hash
 from actbench.report.tables.scores import validation_sets_table
 from actbench.store import Run
 from support import fake_runs
@@ -109,7 +110,7 @@ def test_two_texts_under_one_name_are_not_compared(tmp_path):
 
 @pytest.mark.parametrize("family", ["gpt", "bert"])
 def test_a_set_that_the_corpus_trains_on_is_refused(tiny_recipe, corpus_file, write, family):
-    rows = map(json.loads, corpus_file.read_text().splitlines()[:40])
-    file = write(textwrap.fill(" ".join(row["text"] for row in rows), 60), "wrapped.txt")
+    texts = [json.loads(line)["text"] for line in corpus_file.read_text().splitlines()[:40]]
+    file = write(textwrap.fill(" ".join(text for text in texts if split_hash(text) >= 0.1), 60), "wrapped.txt")
     message = refusal(plan_run, tiny_recipe(family, validation={"sets": {"seen": [str(file)]}}))
-    assert re.match(r"validation.sets.seen: [6-9]\d% of this validation set is in the corpus", message)
+    assert re.match(r"validation.sets.seen: the model would be trained on (9\d|100)% of the validation data", message)

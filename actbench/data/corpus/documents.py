@@ -20,13 +20,13 @@ from actbench.data.corpus.eos import split_blocks, split_text
 from actbench.data.corpus.line_rows import as_lines, blank_line
 from actbench.data.corpus.listing import TOKEN_IDS, expand, file_kind, file_sha256, without_copies
 from actbench.data.corpus.source import Document, Source, row_text
-from actbench.data.corpus.split_names import joined_files, spare_test_files, validation_files
+from actbench.data.corpus.split_names import named_splits
 from actbench.data.file_formats import JSON, TEXT, begins_as_strings, json_rows, read_rows
 from actbench.data.hub import hub_source
 from actbench.data.tokens.token_files import all_or_no_token_files
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.files import open_bytes, open_text
-from actbench.legacy.builtin_corpus import extracted_source
+from actbench.legacy.corpora import extracted_source
 from actbench.messages import log
 
 BLOCK = 1 << 20  # characters that are read at a time
@@ -82,16 +82,17 @@ def files_source(
     paths = expand(patterns)
     hold_ids = all_or_no_token_files(paths)
     paths = without_copies(paths)
-    if joined := set(joined_files(paths)):
-        log.info(f"{min(joined)} is skipped: its name suggests that it joins two splits in the same folder")
-        paths = [path for path in paths if path not in joined]
-    if skip_test and (test := set(spare_test_files(paths))):
-        log.info(f"{min(test)} is not used: the test split is kept out of both training and validation")
-        paths = [path for path in paths if path not in test]
+    splits = named_splits(paths, patterns)
+    if splits.joined and splits.held_out:
+        log.info(f"{min(splits.joined)} is skipped: its name suggests that it joins two splits in the same folder")
+        paths = [path for path in paths if path not in splits.joined]
+    # Learning rates are tuned on the validation loss, so a test split that is part of that loss is no longer unseen.
+    if skip_test and splits.test and splits.test < splits.held_out:
+        log.info(f"{min(splits.test)} is not used: the test split is kept out of both training and validation")
+        paths = [path for path in paths if path not in splits.test]
     if validation_first:
-        for_validation = {paths[number] for number in validation_files(paths)}
-        paths.sort(key=lambda path: path not in for_validation)
-    held_out = validation_files(paths)
+        paths.sort(key=lambda path: path not in splits.held_out)
+    held_out = tuple(number for number, path in enumerate(paths) if path in splits.held_out)
     hashes = {path: file_sha256(path) for path in paths}
     kinds = {path: file_kind(path) for path in paths}
     _reject_ambiguous_lists(kinds, patterns)
@@ -109,7 +110,7 @@ def files_source(
     contents = [[kinds[path], hashes[path]] for path in paths]  # no names, so moving a file keeps the cache key
     key = {"source": "files", "files": contents, "field": text_field}
     listed = [{"path": str(path), "sha256": hashes[path]} for path in paths]
-    facts = {"source": "files", "files": listed, "text_field": text_field}
+    facts = {"source": "files", "files": listed, "text_field": text_field, "held_out": list(held_out)}
     return Source(name, key, facts, documents, held_out, eos_strings, token_files=paths if hold_ids else ())
 
 

@@ -3,7 +3,7 @@
 import glob
 import hashlib
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import product
 from pathlib import Path
 
@@ -74,6 +74,23 @@ def expand(patterns: list[str]) -> list[Path]:
         raise BadInput(problems)
     _check_no_folder_is_left_out(skipped_folders, by_real_path.values())
     return sorted(by_real_path.values(), key=str)
+
+
+def named_folders(patterns: Iterable[str], names_files: Callable[[Path], bool]) -> set[Path]:
+    """Returns the corpus folders: those that patterns match, that hold a file named outright, or where a glob begins.
+
+    `names_files` says whether a glob counts as naming its files outright.
+    """
+    folders = set()
+    for path in map(user_path, patterns):
+        matches = _matches(path)
+        if all(match.is_dir() for match in matches):
+            folders.update(matches)
+        elif names_files(path):
+            folders.update(match.parent for match in matches)
+        else:
+            folders.add(next(folder for folder in path.parents if folder.exists()))
+    return folders
 
 
 def _matches(path: Path) -> list[Path]:

@@ -1,7 +1,7 @@
 """Recognises a corpus' validation files by name, such as wiki.valid.tokens beside wiki.train.tokens.
 
-A word like "test" may also be part of a book's title. So each folder is examined separately, and one of its entries (a
-file or a subfolder) is held out if
+Only the top level of a corpus folder names splits. A word like "test" may also be part of a book's title, so an entry
+of such a folder (a file or a subfolder) is held out if
 
 1. its name mentions a split other than training,
 2. the folder has a training entry with a matching name, and
@@ -13,13 +13,15 @@ Names only decide what is held out. decontamination.py checks by content whether
 import os
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from actbench.data.corpus.listing import named_folders
 from actbench.data.file_formats import EXTENSIONS
 from actbench.errors import BadInput, Problem
+from actbench.legacy.corpora import reads_as_before_0_9
 
 NAMED_SHARE = 0.25  # split names are taken for titles if less than this fraction of a folder's entries has one
 FEW = 8  # with at most this many entries, a name that mentions validation is not taken for a title
@@ -27,6 +29,7 @@ TRAINING = "tra"  # a split is identified by its first three letters, which all 
 VALIDATION = ("val", "hel", "hol")
 TEST = "tes"
 BARE = ("", "")  # the `rest` of a name that consists of the split alone, such as valid.txt
+SCRIPTS = (".py", ".ipynb", ".sh", ".lua", ".r", ".jl", ".js", ".c", ".cpp", ".cu", ".rs", ".go", ".java", ".yaml")
 
 _SPLIT_WORD = re.compile(
     r"(?<![a-z])(?:train|valid|val|dev|eval|(?:dev)?test|h[eo]ld[-_ ]?out)"
@@ -53,45 +56,58 @@ class Mention(NamedTuple):
         return self.prefix, self.suffix
 
 
-class Folder(NamedTuple):
-    """The entries of one folder whose names show which split they belong to."""
+class Splits(NamedTuple):
+    """The files, or the entries of one folder, whose names show which split they belong to."""
 
     held_out: set[Path]  # by the three rules in the module's docstring
-    test: set[Path]  # the held-out entries that are named only for testing
-    joined: set[Path]  # like train_valid.txt
+    test: set[Path]  # the held-out ones that are named only for testing
+    joined: set[Path]  # like train_valid.txt beside train.txt and valid.txt, which would leak into either split
 
 
-def validation_files(paths: Sequence[Path]) -> tuple[int, ...]:
-    """Returns the indices of the files that are held out because of their own name or a parent folder's name."""
-    held_out: set[Path] = set()
-    for folder in _folders_of(paths):
-        held_out |= folder.held_out
-    return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out))
+def named_splits(paths: Sequence[Path], patterns: Sequence[str] | None = None) -> Splits:
+    """Classifies the files that `patterns` name. Without patterns, every folder above the files may name splits."""
+    top_entries = {path: path for path in paths}
+    if patterns and not reads_as_before_0_9():
+        folders = named_folders(patterns, names_files=lambda pattern: bool(_mentions(pattern)))
+        folders |= set.intersection(*(set(path.parents) for path in paths))  # a folder may hold just one other
+        top_entries = {path: _top_entry(path, folders) for path in paths}
+    entries_by_folder = defaultdict(set)
+    for top_entry in top_entries.values():
+        for entry, folder in pairwise((top_entry, *top_entry.parents)):
+            entries_by_folder[folder].add(entry)
+    splits = Splits(set(), set(), set())
+    by_folder = map(_classify_entries, entries_by_folder.values())
+    for files, entries in zip(splits, zip(*by_folder, strict=True), strict=False):
+        of_split = set().union(*entries)
+        files.update(path for path in paths if _is_within(top_entries[path], of_split))
+    return splits
 
 
-def spare_test_files(paths: Sequence[Path]) -> list[Path]:
-    """Returns the test files, if the corpus also has validation files.
-
-    Learning rates are tuned on the validation loss, so a test split that is part of that loss is no longer unseen.
-    """
-    entries = {entry for folder in _folders_of(paths) for entry in folder.test}
-    test = [path for path in paths if _is_within(path, entries)]
-    return test if len(test) < len(validation_files(paths)) else []
+def _top_entry(path: Path, folders: set[Path]) -> Path:
+    """Returns the entry of a corpus folder that is the file or holds it. train.py and eval.py name no splits."""
+    entry = next((entry for entry in (path, *path.parents) if entry.parent in folders), path)
+    return entry.parent if entry.suffix.lower() in SCRIPTS else entry
 
 
-def joined_files(paths: Sequence[Path]) -> list[Path]:
-    """Returns files like train_valid.txt beside train.txt and valid.txt, which would leak into either split."""
-    joined: set[Path] = set()
-    for folder in _folders_of(paths):
-        joined |= folder.joined
-    if not joined or not validation_files(paths):
-        return []
-    return [path for path in paths if _is_within(path, joined)]
+def held_out_files(source: Mapping[str, Any]) -> Collection[int]:
+    """Returns the indices of the validation files, given the metadata of a source."""
+    if "held_out" in source:
+        return list(source["held_out"])
+    paths = [Path(file["path"]) for file in source.get("files", ())]  # recorded before 0.9
+    held_out = named_splits(paths).held_out
+    return [number for number, path in enumerate(paths) if path in held_out]
 
 
-def check_none_is_missed(paths: Sequence[Path]) -> None:
-    """Raises BadInput if a file or folder is named like validation data, but nothing is held out by name."""
-    if len(paths) < 2 or validation_files(paths):
+def check_none_is_missed(paths: Sequence[Path], held_out: Collection[int]) -> None:
+    """Raises BadInput if a file or folder is named like validation data, and would be trained on."""
+    splits = named_splits(paths)
+    for path in sorted(splits.held_out - {paths[number] for number in held_out}):
+        if set(path.suffixes) & {*EXTENSIONS, ".bin", ".npy"}:
+            message = "is named for validation, but only the top level of a corpus folder names splits"
+            hint = "to hold it out, name the folder with the splits in corpus.files; or rename it to train on it"
+            raise BadInput(Problem(message, str(path), "corpus.files", hint))
+    paths = [path for path in paths if path.suffix.lower() not in SCRIPTS]
+    if len(paths) < 2 or splits.held_out:
         return
     absolute = [path.absolute() for path in paths]
     root = Path(os.path.commonpath(absolute))
@@ -127,16 +143,7 @@ def _is_within(path: Path, entries: set[Path]) -> bool:
     return not entries.isdisjoint((path, *path.parents))
 
 
-def _folders_of(paths: Sequence[Path]) -> list[Folder]:
-    """Classifies the entries of every folder above the files. Uses only the paths, and reads nothing from disk."""
-    entries_by_folder = defaultdict(set)
-    for path in paths:
-        for entry, folder in pairwise((path, *path.parents)):
-            entries_by_folder[folder].add(entry)
-    return [_classify_entries(entries) for entries in entries_by_folder.values()]
-
-
-def _classify_entries(entries: set[Path]) -> Folder:
+def _classify_entries(entries: set[Path]) -> Splits:
     """Applies the three rules in the module's docstring to one folder's entries."""
     mentions = {entry: _mentions(entry) for entry in entries}
     joined = _joined_entries(mentions)
@@ -152,7 +159,7 @@ def _classify_entries(entries: set[Path]) -> Folder:
     splits_are_common = len(training) + len(other_splits) >= NAMED_SHARE * len(entries)
     held_out = {entry for entry in matched if splits_are_common or _cannot_be_a_title(entry, entries)}
     test = {entry for entry in held_out if all(mention.split == TEST for mention in mentions[entry])}
-    return Folder(held_out, test, joined)
+    return Splits(held_out, test, joined)
 
 
 def _mentions(entry: Path) -> list[Mention]:
@@ -195,7 +202,7 @@ def _with_training_match(mentions: list[Mention], training: list[Mention]) -> se
 def _cannot_be_a_title(entry: Path, entries: set[Path]) -> bool:
     """Whether a name indicates a split even among many other files.
 
-    This is false for val.py, and for validation.txt beside training.txt, because these may be ordinary documents.
+    This is false for validation.txt beside training.txt, because these may be ordinary documents.
     """
     stem = entry.name.partition(".")[0]
     if stem == "valid":

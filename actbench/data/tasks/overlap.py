@@ -10,7 +10,6 @@ from typing import Any
 
 import numpy as np
 
-from actbench.data.held_out import HeldOutRows, row_hash
 from actbench.data.tasks.base import HELD_OUT_EVERY, AnyExample, Example, Question, TaskData, digest, shuffled
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
@@ -50,6 +49,12 @@ def without_overlap[E: (Example, Question)](data: TaskData[E]) -> TaskData[E]:
     return _with_splits(data, splits)
 
 
+def row_hash(texts: Sequence[str]) -> bytes:
+    """Returns a 16-byte hash of a row's texts that ignores case and spacing. "1 23" and "12 3" still differ."""
+    fields = [" ".join(text.casefold().split()) for text in texts]
+    return hashlib.blake2b("\n".join(fields).encode(), digest_size=16).digest()
+
+
 def row_hashes(examples: Sequence[AnyExample]) -> np.ndarray:
     """Returns a hash (N,) of each example's texts."""
     return np.array([row_hash(example.texts) for example in examples], dtype=HASH)
@@ -62,8 +67,8 @@ def count_trained(examples: Sequence[AnyExample], trained_rows: Path) -> int:
 
 def _without[E: (Example, Question)](examples: Sequence[E], others: Sequence[E]) -> list[E]:
     """Returns the examples whose texts do not occur in `others`. Labels are ignored."""
-    excluded = HeldOutRows(example.texts for example in others)
-    return [example for example in examples if example.texts not in excluded]
+    excluded = {row_hash(example.texts) for example in others}
+    return [example for example in examples if row_hash(example.texts) not in excluded]
 
 
 def _is_complete(data: TaskData[Any]) -> bool:

@@ -18,7 +18,7 @@ from torch import Tensor
 
 from actbench.config.schema import Recipe
 from actbench.data.corpus.split import TOLERANCE
-from actbench.data.corpus.split_names import validation_files
+from actbench.data.corpus.split_names import held_out_files
 from actbench.data.keys import keyed_generator, keyed_generators
 from actbench.data.tokens.echo import with_echo
 from actbench.data.tokens.order import Computed, shuffled_index
@@ -364,8 +364,7 @@ def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
     The hint suggests a larger validation fraction only if that would hold out at least one sequence, and leave at least
     one batch for training.
     """
-    files = data.facts["corpus"].get("files", ())
-    if validation_files([Path(file["path"]) for file in files]):
+    if held_out_files(data.facts["corpus"]):
         return "give a longer validation file, or lower batch.length"
     n_tokens = len(data.train) + len(data.validation)
     per_sequence = recipe.batch.length + 1

@@ -15,6 +15,7 @@ import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from itertools import accumulate, chain, islice, pairwise
 from pathlib import Path
@@ -25,7 +26,6 @@ import tokenizers
 from tokenizers import Tokenizer
 
 from actbench.config.corpus import (
-    MAX_OVERLAP_FRACTION,
     CheckpointCorpus,
     Corpus,
     FilesCorpus,
@@ -41,21 +41,22 @@ from actbench.data.corpus.decontamination import decontaminated
 from actbench.data.corpus.documents import open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.corpus.split_names import check_none_is_missed
-from actbench.data.facts import SetFacts, TokenFacts
+from actbench.data.facts import NO_COPIES, SetFacts, TokenFacts
 from actbench.data.hub import tokenizer_path, was_opened
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing
-from actbench.data.tokens.contamination import share_in_training
+from actbench.data.tokens.contamination import CopiedTokens, copied_tokens, without_copies
 from actbench.data.tokens.document_encoder import Encoder
 from actbench.data.tokens.information_loss import check_packed_text, removed_marks, unknown_share
 from actbench.data.tokens.recall import pack_examples
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer_training import train_and_tokenise
 from actbench.errors import BadInput, Problem, rewriting_problems
+from actbench.legacy import corpora
 from actbench.messages import log, muted
 
 FORMAT = 1  # part of a run's identity: increment with every change that alters the tokens of all corpora
-CACHE_FORMAT = 8  # increment with every change that alters the tokens of some corpora
+CACHE_FORMAT = 9  # increment with every change that alters the tokens of some corpora
 TOKENIZER_FILE = "tokenizer.json"
 SAMPLE_BYTES = 16 << 20  # about this much of a corpus is searched for diacritics that the tokenizer removes
 SPLITS = ("train", "validation")
@@ -95,12 +96,39 @@ class TokenData:
         bounds = accumulate((part["splits"][split]["tokens"] for part in self.facts["parts"]), initial=0)
         return [slice(start, end) for start, end in pairwise(bounds)]
 
+    def copies_in(self, text: Packed, text_hash: str) -> CopiedTokens:
+        """Returns the copies of the training tokens among other tokens."""
+        train_hash = self.facts.get("packed_hash", self.hash)
+        return copied_tokens(lambda: text, text_hash, lambda: self.train, train_hash, self.tokenizer_file)
+
+    def without(self, copies: CopiedTokens, trainee: str = "the model would be") -> TokenData:
+        """Leaves copies out of the validation tokens. Raises BadInput if too little is left; see `without_copies`."""
+        if not copies.spans or corpora.reads_as_before_0_9():
+            return self
+        facts = deepcopy(self.facts)
+        sizes = [part["splits"]["validation"] for part in facts.get("parts", ())]
+        validation = without_copies(self.validation, copies, facts, [facts["splits"]["validation"], *sizes], trainee)
+        facts.setdefault("packed_hash", self.hash)
+        return replace(self, validation=validation, hash=facts["hash"], facts=facts)
+
+    def without_own_copies(self) -> TokenData:
+        """Leaves copies of the training tokens out of the validation tokens, unless packing has removed them."""
+        is_packed = not isinstance(self.train, FileTokens)
+        return self if is_packed else self.without(self.copies_in(self.validation, self.hash))
+
 
 class ValidationSet(NamedTuple):
     """A validation set's tokens (1-D, on disk), and the metadata that a run records about them."""
 
     tokens: Packed
     facts: SetFacts
+
+    def without(self, copies: CopiedTokens, trainee: str = "the model would be") -> ValidationSet:
+        """Like `TokenData.without`."""
+        if not copies.spans or corpora.reads_as_before_0_9():
+            return self
+        facts = deepcopy(self.facts)
+        return ValidationSet(without_copies(self.tokens, copies, facts, [facts], trainee), facts)
 
 
 def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
@@ -122,31 +150,17 @@ def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, 
         if isinstance(text, FilesCorpus):  # reports a missing file before the slow packing of the corpus
             with under_set(name):
                 open_source(text)
-    corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, jobs)
+    corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, jobs).without_own_copies()
     if recipe.batch.separate_documents and not corpus.facts.get("has_separator", True):
         message = "no token ends a document among the first million token ids"
         raise BadInput(Problem(message, key="batch.separate_documents", hint="set it to false"))
     sets = {}
     for name, text in recipe.validation.sets.items():
         with under_set(name):
-            sets[name] = _prepare_set(text, tokenizing.load(corpus.tokenizer_file))
-            _check_is_held_out(sets[name], corpus)
+            # The copies stay in the training data, because adding a validation set must not change the training.
+            whole = _prepare_set(text, tokenizing.load(corpus.tokenizer_file))
+            sets[name] = whole.without(corpus.copies_in(whole.tokens, whole.facts["hash"]))
     return corpus, sets
-
-
-def _check_is_held_out(text: ValidationSet, corpus: TokenData) -> None:
-    """Raises BadInput if a validation set overlaps the training data.
-
-    The overlap is not removed from the training data, because adding a validation set must not change the run.
-    """
-
-    def search() -> str:
-        return str(share_in_training(text.tokens, corpus.train, tokenizing.load(corpus.tokenizer_file)))
-
-    share = float(cache.memoized([corpus.hash, text.facts["hash"], "share of a set"], search))
-    if share > MAX_OVERLAP_FRACTION:
-        hint = "take it out of the corpus, or hold it out there as a valid.txt beside train.txt"
-        raise BadInput(Problem(f"{share:.0%} of this validation set is in the corpus' training data", hint=hint))
 
 
 def prepare(
@@ -168,7 +182,7 @@ def prepare(
     parts = _open(corpus, tokenizing.eos_strings(loaded), validation_fraction, jobs)
     for part in parts:
         with under_key(part.key):
-            check_none_is_missed(part.source.paths)
+            check_none_is_missed(part.source.paths, part.source.held_out)
     key = _key_of_tokens(loaded, settings, validation_fraction)
     if document_characters and any(part.max_tokens for part in parts):
         parts = [replace(part, document_characters=document_characters) for part in parts]
@@ -182,13 +196,20 @@ def prepare(
             tokenizer, learnt_from = train_and_tokenise(settings, parts, work / TOKENIZER_FILE)
         for part in parts:
             part.check_split()
-        cleaned = decontaminated(parts)
-        if cleaned and loaded:
+        facts: dict[str, Any] = {"tokenizer_learnt_from": learnt_from}
+        if corpora.reads_as_before_0_9():
+            return _write_splits(parts, tokenizer, folder) | facts
+        facts["copies"] = NO_COPIES
+        if not (removal := decontaminated(parts)):
+            return _write_splits(parts, tokenizer, folder) | facts
+        cleaned, facts["copies"] = removal
+        if loaded:
             for part in cleaned:
                 part.read(loaded)
-        elif cleaned:  # the first tokenizer was trained on held-out data
-            tokenizer, learnt_from = train_and_tokenise(settings, cleaned, work / f"decontaminated-{TOKENIZER_FILE}")
-        return _write_splits(cleaned or parts, tokenizer, folder) | {"tokenizer_learnt_from": learnt_from}
+        else:  # the first tokenizer was trained on held-out data
+            file = work / f"decontaminated-{TOKENIZER_FILE}"
+            tokenizer, facts["tokenizer_learnt_from"] = train_and_tokenise(settings, cleaned, file)
+        return _write_splits(cleaned, tokenizer, folder) | facts
 
     return _token_data(_fetch("tokens", parts, key, build, weighted=loaded is None and len(parts) > 1))
 
@@ -244,7 +265,7 @@ def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction:
     source = open_source(corpus)
     if settings.file is None:
         raise token_corpus.no_tokenizer(source)
-    check_none_is_missed(source.paths)
+    check_none_is_missed(source.paths, source.held_out)
     path = tokenizer_path(settings.file)
     tokenizer = tokenizing.load(path, settings.lowercase)
     tokenizing.take_declared_tokens(tokenizer, path)
@@ -268,10 +289,10 @@ def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction:
         "corpus": source.facts,
         "unknown": None,
         "has_separator": has_separator,
+        **({} if corpora.reads_as_before_0_9() else {"copies": NO_COPIES}),
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "splits": {"train": {"tokens": len(train)}, "validation": {"tokens": len(validation)}},
     }
-    token_corpus.check_held_out(source, train, validation, tokenizer, _sha256(identity))
     tokenizer_file = cached_tokenizer(tokenizer, source.name)
     return TokenData(train, validation, tokenizer_file, str(facts["hash"]), cast(TokenFacts, facts), built=False)
 
@@ -353,6 +374,9 @@ def _folder(kind: str, parts: list[ShardedCorpus], key: dict[str, Any], *, weigh
         weight = part.weight if weighted else None
         listed.append([part.source.key, part.source.eos_strings, part.source.held_out, part.max_tokens, weight])
     key = {"format": CACHE_FORMAT, "parts": listed, "library": tokenizers.__version__, **key}
+    if corpora.reads_as_before_0_9():  # the tokens that 0.8 packed, or else the whole corpus, with its copies
+        earlier = cache.root() / kind / _sha256(key | {"format": corpora.CACHE_FORMAT})[:32]
+        return earlier if earlier.exists() else cache.root() / kind / _sha256([key, "with copies"])[:32]
     return cache.root() / kind / _sha256(key)[:32]
 
 

@@ -2,16 +2,13 @@
 
 import math
 from collections.abc import Sequence
-from itertools import pairwise
 
 import numpy as np
 from tokenizers import Tokenizer, models
 
-from actbench.config.corpus import MAX_OVERLAP_FRACTION, FilesCorpus
-from actbench.data import cache
+from actbench.config.corpus import FilesCorpus
 from actbench.data.corpus.listing import expand
 from actbench.data.corpus.source import Source
-from actbench.data.tokens.contamination import share_in_training
 from actbench.data.tokens.token_files import (
     READ_AT_ONCE,
     FileTokens,
@@ -75,26 +72,6 @@ def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) ->
     tokens = FileTokens.of(files)
     n_train = len(tokens) - math.ceil(fraction * len(tokens))
     return tokens[:n_train], tokens[n_train:]
-
-
-def check_held_out(source: Source, train: FileTokens, validation: FileTokens, tokenizer: Tokenizer, key: str) -> None:
-    """Raises BadInput if the held-out data occurs in the training ids. Files read in place cannot be decontaminated.
-
-    `key` identifies the two splits in the cache.
-    """
-
-    def share_in(tokens: FileTokens) -> float:
-        return share_in_training(validation, tokens, tokenizer, ignore_boilerplate=not source.held_out)
-
-    share = float(cache.memoized([key, "held-out share"], lambda: str(share_in(train))))
-    if share <= MAX_OVERLAP_FRACTION:
-        return
-    shares = {}
-    for file, (start, stop) in zip(train.files, pairwise(train.bounds), strict=True):
-        shares[file.path] = share_in(train[start:stop])
-    worst = max(shares, key=shares.__getitem__)
-    message = f"{share:.0%} of the held-out tokens are in the training tokens too, most of all in this file"
-    raise BadInput(Problem(message, str(worst), "corpus.files", "leave it out, or write it again without them"))
 
 
 def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:

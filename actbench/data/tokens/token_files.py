@@ -190,6 +190,18 @@ def check_ids(file: TokenFile, vocabulary_size: int, hint: str) -> None:
 
 
 @dataclass(frozen=True)
+class Excerpt:
+    """`length` consecutive ids of `tokens`, from index `first` on, which are read like a file."""
+
+    tokens: Packed
+    first: int
+    length: int
+
+    def read(self, start: int, stop: int) -> np.ndarray:
+        return np.asarray(self.tokens[self.first + start : self.first + stop])
+
+
+@dataclass(frozen=True)
 class FileTokens:
     """The ids of several files as one lazy sequence. Slicing reads nothing; `np.asarray` reads the ids as uint32.
 
@@ -197,12 +209,12 @@ class FileTokens:
     span: the range of indices that this slice covers.
     """
 
-    files: tuple[TokenFile, ...]
+    files: tuple[TokenFile | Excerpt, ...]
     bounds: tuple[int, ...]
     span: range
 
     @classmethod
-    def of(cls, files: Sequence[TokenFile]) -> FileTokens:
+    def of(cls, files: Sequence[TokenFile | Excerpt]) -> FileTokens:
         """Returns the concatenation of all ids of the files."""
         bounds = tuple(accumulate((file.length for file in files), initial=0))
         return cls(tuple(files), bounds, range(bounds[-1]))
