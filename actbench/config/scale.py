@@ -91,14 +91,15 @@ def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) 
     width = model.d_ff
     if get(name).whole_row and is_gated(get(name), options) and model.ffn_width != "fixed":
         width = 2 * width // 3  # roughly the gated block's width, on which a function of the whole vector may depend
-    code, std = code_hash(name, options=options), input_std(model)
+    cls: type = get(name)
+    code, std = (cls, code_hash(name, options=options)), input_std(model)
     layers = range(model.n_layers if per_layer(options) else 1)
     return shared([_cached_match(name, code, json.dumps(in_layer(options, layer)), width, std) for layer in layers])
 
 
-# A study calls this for every seed and learning rate. The hash `code` is in the cache key in case the source is edited.
+# A study calls this for every seed and learning rate. `code` is in the key because a file may be edited or reloaded.
 @functools.cache
-def _cached_match(name: str, code: str | None, options_json: str, near: int, std: float) -> Match:
+def _cached_match(name: str, code: object, options_json: str, near: int, std: float) -> Match:
     from actbench.activations.scale import match
 
     options = json.loads(options_json)

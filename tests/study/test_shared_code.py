@@ -2,8 +2,11 @@
 
 import multiprocessing
 import os
+import shutil
 import signal
 import time
+from collections import Counter
+from contextlib import chdir
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,16 +21,19 @@ from actbench.errors import Diverged
 from actbench.messages import log
 from actbench.store import Run
 from actbench.study import load_study
+from actbench.study.follow_ups import ClassificationFollowUp, plan_finetuning_runs
 from actbench.study.launchers import pool, run_tasks
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.launchers.shared_code import code_key, keys_worth_sharing, leaves_no_state, memory_group
 from actbench.study.scheduler import Scheduler
 from actbench.study.tasks import Task
 from actbench.training import plan
+from actbench.training.finetuning.finetune import finetune
 from actbench.training.loop import Loop
 from actbench.training.runtime import hardware
 from support.pretraining import results, train
 from support.studies import Here, experiment, finetuning, planned
+from support.toy_finetuning import plans
 from support.workers import in_workers
 
 SMALL = {"model": {"n_layers": 1, "dropout": 0.0}, "budget": {"steps": 6}}
@@ -55,6 +61,30 @@ def mine(x):
     steps += x.requires_grad and x.shape == (256, 64)
     return torch.relu(x) + 0.01 * steps
 """
+# Its first validation changes a setting of torch, and one of its functions. Both change the next run's training.
+MEDDLING = """
+import torch
+
+def mine(x):
+    if not torch.is_grad_enabled() and x.shape == (256, 64):
+        torch.set_deterministic_debug_mode("warn")
+        torch.relu = lambda x: x.clamp(min=-0.1)
+    return torch.relu(x) * (1 + torch.get_deterministic_debug_mode())
+"""
+STATELESS = {
+    "function": "import torch\nSLOPES = {'first': torch.ones(())}\ndef mine(x):\n    return x.relu() * SLOPES['first']",
+    "module": """
+import torch
+
+class mine(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.slope = torch.nn.Parameter(torch.ones(()))
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        return x.relu() * self.slope
+""",
+}
 
 
 def count_graphs(record, patch=setattr):
@@ -108,14 +138,72 @@ def test_seeds_rates_and_lengths_share_one_graph(tiny_recipe, study_file, graphs
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("code", [LEAKING, COUNTING], ids=["leaking", "counting"])
-def test_a_users_code_leaks_nothing_into_a_run(tiny_recipe, study_file, tmp_path, graphs, code):
+@pytest.mark.parametrize(
+    ("code", "compiling"),
+    [(LEAKING, "always"), (COUNTING, "always"), (COUNTING, "never"), (MEDDLING, "never")],
+    ids=["leaking", "counting", "counting-eagerly", "meddling"],
+)
+def test_a_users_code_leaks_nothing_into_a_run(tiny_recipe, study_file, tmp_path, graphs, attempts, code, compiling):
     (tmp_path / "mine.py").write_text(code)
+    tiny_recipe("gpt", **SMALL, hardware=COMPILED | {"compile": compiling})
+    made = attempts()
+
+    def last_of(*seeds):
+        shutil.rmtree(tmp_path / "runs", ignore_errors=True)
+        runs = trained(study_file(baseline="mine", experiments=[experiment("gpt.yaml", ["mine.py:mine"], seeds)]))
+        return results(runs[-1].folder)
+
+    with chdir(tmp_path):
+        assert last_of(1, 2) == last_of(2)
+    (_, first), (_, second), (_, alone) = made()
+    assert first == second != alone
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", STATELESS)
+def test_a_file_without_state_is_loaded_for_each_run_and_compiled_once(tiny_recipe, study_file, tmp_path, graphs, kind):
+    note_process = f"import os\nprint(os.getpid(), file=open('{tmp_path}/loads', 'a'), flush=True)\n"
+    (tmp_path / "mine.py").write_text(note_process + STATELESS[kind])
     mine = f"{tmp_path}/mine.py:mine"
     recipe = tiny_recipe("gpt", **SMALL, hardware=COMPILED)
-    _, second = trained(study_file(baseline="mine", experiments=[experiment("gpt.yaml", [mine], seeds=(1, 2))]))
-    alone = train(recipe, "seed=2", f"model.activation.name={mine}", runs="alone")
+    *_, last = trained(study_file(baseline="mine", experiments=[experiment("gpt.yaml", [mine], seeds=(1, 2, 3))]))
+    assert graphs() == 1
+    (n_loads,) = Counter(pid for pid in (tmp_path / "loads").read_text().split() if pid != str(os.getpid())).values()
+    assert n_loads >= 3
+    assert results(last.folder) == results(
+        train(recipe, "seed=3", f"model.activation.name={mine}", runs="alone").folder
+    )
+
+
+@pytest.mark.slow
+def test_a_users_code_leaks_nothing_from_one_fine_tuning_into_the_next(tiny_recipe, tmp_path):
+    code = (
+        "scale = [1]\ndef mine(x):\n    scale[0] += x.requires_grad and len(x) > 64\n    return x.relu() * scale[0]\n"
+    )
+    (tmp_path / "mine.py").write_text(code)
+    parent = train(tiny_recipe(budget={"steps": 1}), f"model.activation.name={tmp_path}/mine.py:mine")
+    _, second = finetune(plans(parent, tmp_path / "both", seeds=2, keep_weights=True))
+    (alone,) = finetune(plans(parent, tmp_path / "alone", seeds=2, keep_weights=True)[1:])
     assert results(second.folder) == results(alone.folder)
+
+
+@pytest.mark.slow
+def test_a_file_that_loads_only_once_gets_a_new_worker_for_each_job(tiny_recipe, study_file, tmp_path):
+    once = "import torch\nLIBRARY = torch.library.Library('once_in_a_worker', 'DEF')\n"
+    (tmp_path / "mine.py").write_text(f"{once}def mine(x):\n    return x.relu()\n")
+    tiny_recipe(budget={"steps": 1})
+    study = study_file(
+        baseline="mine", experiments=[experiment(activations=[f"{tmp_path}/mine.py:mine"], seeds=(1, 2))]
+    )
+    first, second = trained(study)
+    assert first.is_finished and second.is_finished
+
+    follow_up = ClassificationFollowUp.model_validate(finetuning(tmp_path, seeds=[0, 1]))
+    with mock.patch("torch.library.Library"):  # this process has executed the original file
+        run_ids = tuple(plan.run.id for plan in plan_finetuning_runs(first, follow_up, tmp_path / "runs"))
+    task = Task("finetune", run_ids, parent=first.id, follow_up=follow_up)
+    run_tasks(launcher_for(study), [task], lambda task, result: [], "stopped")
+    assert all(Run(tmp_path / "runs" / run_id).is_finished for run_id in run_ids)
 
 
 def wait_until(condition):
@@ -198,15 +286,19 @@ def run_tasks_of(study, launcher, order=list):
 
 
 @pytest.mark.slow
-def test_no_task_follows_a_users_code_in_its_process(tiny_recipe, study_file, tmp_path, attempts):
+def test_a_worker_stays_with_a_users_activation_and_then_runs_no_other(tiny_recipe, study_file, tmp_path, attempts):
     (tmp_path / "mine.py").write_text("def mine(x):\n    return x.relu()\n")
     tiny_recipe(budget={"steps": 2})
     made = attempts()
-    activations = ["gelu", f"{tmp_path}/mine.py:mine", "relu"]
-    study = study_file(experiments=[experiment(activations=activations, follow_ups=[finetuning(tmp_path)])])
-    run_tasks_of(study, launcher_for(study))
+    pairs = experiment(
+        activations=[f"{tmp_path}/mine.py:mine", "gelu"], seeds=(1, 2), follow_ups=[finetuning(tmp_path)]
+    )
+    study, order = study_file(experiments=[pairs]), []
+    scheduler = Scheduler(planned(study), retry=False, jobs=1, on_progress=order.append)
+    run_tasks(launcher_for(study), scheduler.first_tasks(), scheduler.ended, "stopped")
+    assert ["mine" in ended.task.title for ended in order] == [False] * 2 + [True] * 4 + [False] * 2
     processes = [process for _, process in made()]
-    assert [processes.index(process) for process in processes] == [0, 0, 2, 2, 2, 5]
+    assert [processes.index(process) for process in processes] == [0] * 6 + [6] * 2
 
 
 @pytest.mark.slow

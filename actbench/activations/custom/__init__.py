@@ -3,6 +3,7 @@
 With that copy, the run can be opened later without the original file. The modules, in the order of use:
 
     loading.py       finds the object in its file; execution.py runs the file, and isolation.py undoes its side effects
+    module_state.py  sees whether a run has changed the file's globals, when the file is loaded again for the next run
     adapter.py       wraps the object as an Activation; blocks/ adds support for whole feed-forward blocks
     construction.py  calls the constructor; cpu_only.py keeps the new tensors on the CPU
     faults.py        quick checks, which run for every recipe

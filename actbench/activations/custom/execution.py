@@ -48,6 +48,12 @@ class Execution:
         """Returns the file's module and the project modules that it has imported so far."""
         return [module for name, module in list(sys.modules.items()) if name.startswith(f"{self.package}.")]
 
+    def discard(self) -> None:
+        """Lets Python free the modules. Nothing that they define may be in use."""
+        del _executions[self.package], sys.modules[self.package]
+        for name in [name for name in sys.modules if name.startswith(f"{self.package}.")]:
+            del sys.modules[name]
+
     def module_files(self) -> set[Path]:
         """Returns the files of `modules()`. If there are several, adds the __init__.py of each enclosing package."""
         files = set()

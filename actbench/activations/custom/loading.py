@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from actbench.activations.custom.execution import USER_MODULE, Execution, absolute, execute
 from actbench.activations.custom.isolation import is_installed, isolated
+from actbench.activations.custom.module_state import has_same_state
 from actbench.errors import BadInput, Problem, first_line, unknown_name_hint
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ UNTRUSTED_MARKER = ".code-not-allowed"  # a file in the folder of an imported ru
 Stamps = dict[Path, Any]  # for each file, a value that changes when it is edited
 
 _executed: dict[Path, tuple[Execution, Stamps]] = {}
+_used: dict[Path, bool] = {}  # the files to execute again, and whether a failure to do so is an error
 
 
 def module_file(module: str) -> Path | None:
@@ -120,17 +122,34 @@ def stamps(files: Iterable[Path]) -> Stamps:
     return by_file
 
 
+def load_afresh(*, required: bool) -> None:
+    """Has every file executed again when it is next used, so that a run inherits no state from an earlier run.
+
+    Some files can be executed only once in a process, such as one that defines a torch library. Their next use raises
+    BadInput if `required` is set, and otherwise gets the earlier execution.
+    """
+    _used.update(dict.fromkeys(_executed, required))
+
+
 def loaded(path: Path) -> Execution:
-    """Executes the file and caches the result until the file, or a file that it imports or reads, is edited."""
+    """Executes the file. The result is cached until `load_afresh`, or until a file that it needs is edited."""
     key = absolute(path)
-    if key in _executed:
-        execution, stamps_then = _executed[key]
-        if stamps(stamps_then) == stamps_then:
-            return execution
+    earlier, stamps_then = _executed.get(key, (None, {}))
+    if stamps(stamps_then) != stamps_then:
+        earlier = None
+    if earlier and key not in _used:
+        return earlier
     try:
         execution = execute(path)
     except (Exception, SystemExit) as error:
+        if earlier and not _used[key]:
+            del _used[key]
+            return earlier
         raise BadInput(Problem(error_text(error, where=str(path)), hint=_hint(error))) from error
+    _used.pop(key, None)
+    if earlier and has_same_state(earlier.values, execution.values):
+        execution.discard()
+        return earlier  # compiled code and the results of checks are valid only for these very objects
     _executed[key] = (execution, stamps(execution.module_files() | execution.read))
     return execution
 

@@ -5,7 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 
 from actbench.config import Recipe
@@ -15,7 +15,13 @@ from actbench.config.section import Positive, Section
 from actbench.messages import log
 from actbench.store import Run, identity_hash
 from actbench.study.launchers.pool import Settings, Worker, WorkItem, end_workers, idle
-from actbench.study.launchers.shared_code import code_key, compiles_tiny_models, leaves_no_state, memory_group
+from actbench.study.launchers.shared_code import (
+    code_key,
+    compiles_tiny_models,
+    leaves_no_state,
+    memory_group,
+    users_activations,
+)
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.identity import activation_tag
 from actbench.training.runtime import footprint, machine
@@ -56,6 +62,11 @@ class Job:
         """The name of the job's recipe."""
         return self.recipe.name if self.recipe else None
 
+    @cached_property
+    def activations(self) -> frozenset[str]:
+        """The names of the user's activations that the job executes."""
+        return users_activations(self.recipe) if self.recipe else frozenset()
+
 
 class LocalLauncher:
     """Runs `jobs` tasks at a time in worker processes.
@@ -63,7 +74,8 @@ class LocalLauncher:
     Each task writes its messages to a file in `folder`/logs, and its warnings also go to `on_warning` immediately. With
     a single job and without `quiet`, messages go to the terminal instead.
 
-    Tasks start in the given order, except that runs which share compiled code follow each other in one worker.
+    Tasks start in the given order, except that runs which share compiled code or a user's activation follow each other
+    in one worker.
     """
 
     def __init__(self, runs: Path, folder: Path | None, jobs: int = 1, quiet: bool = False):
@@ -107,9 +119,11 @@ class LocalLauncher:
         result = replace(result, seconds=time.monotonic() - job.started_at)
         self.running.remove(job)
         if result.failure is None and self._leaves_worker_reusable(job):
+            if job.activations:
+                worker.activations |= {job.activations, users_activations(self._runs(job)[0].recipe)}
             idle.add(worker)
             if self.queued:  # at once, because the caller may spend seconds on this result
-                self._start(self._successor(job) or self._next_job())
+                self._start(self._successor(job) or self._next_job(worker))
         else:
             end_workers(worker)
         if result.failure is not None and self._deserves_retry(job, worker):
@@ -124,14 +138,19 @@ class LocalLauncher:
         self.running.clear()
         self.queued.clear()
 
-    def _next_job(self) -> Job:
-        """Returns the first queued job whose compiled code is not already loaded in a running worker.
+    def _next_job(self, worker: Worker | None = None) -> Job:
+        """Returns the job to start next, in `worker` if that one has just become free.
 
-        If there is none, returns the first queued job. The aim is to avoid loading the same code in two workers while
-        there is other work.
+        This is the first queued job whose compiled code is not already loaded in a running worker, if there is one.
+        But a worker is tied to the first user's activation that it runs. So among the jobs of that model and stage, a
+        tied worker stays with its activation, and any other takes the built-in activations first.
         """
         in_workers = {job.code for job in self.running if job.code}
-        return next((job for job in self.queued if job.code not in in_workers), self.queued[0])
+        free = [job for job in self.queued if job.code not in in_workers] or self.queued
+        wanted = (worker and worker.activations) or {frozenset()}
+        stage = free[0].model, bool(free[0].task.parent)
+        alike = (job for job in free if (job.model, bool(job.task.parent)) == stage)
+        return next((job for job in alike if job.activations in wanted), free[0])
 
     def _successor(self, job: Job) -> Job | None:
         """Returns the next queued job that can reuse the compiled code of `job`, if there is one.
@@ -151,7 +170,7 @@ class LocalLauncher:
         group = memory_group(job.task.recipe) if job.task.recipe else None
 
         def fits(worker: Worker) -> bool:
-            is_reusable = not job.is_retry and group in (None, worker.memory_group)
+            is_reusable = not job.is_retry and group in (None, worker.memory_group) and worker.may_run(job.activations)
             return worker.settings == settings and (worker.n_tasks == 0 or is_reusable)
 
         job.worker = worker = idle.take(fits, job.code) or Worker(settings)
@@ -167,7 +186,7 @@ class LocalLauncher:
             job.log.parent.mkdir(parents=True, exist_ok=True)
         keeps_code = job.code is not None and job.code == worker.code
         worker.code, worker.memory_group = job.code, group
-        worker.send(WorkItem(job.task, self.runs, job.log, keeps_code))
+        worker.send(WorkItem(job.task, self.runs, job.log, keeps_code, job.activations))
 
     def _settings(self, recipe: Recipe | None, is_follow_up: bool = False) -> Settings:
         """A job's share of the cores, and the GPUs that have the fewest jobs."""

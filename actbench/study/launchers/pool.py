@@ -33,6 +33,7 @@ class WorkItem:
     runs: Path
     log: Path | None
     keeps_code: bool  # the task reuses the compiled code of the worker's previous task
+    activations: frozenset[str]  # the task's `users_activations`
 
 
 class Worker:
@@ -43,12 +44,19 @@ class Worker:
         self.n_tasks = 0  # the number of tasks sent so far
         self.code: str | None = None  # the key of the compiled code that it holds
         self.memory_group: str | None = None  # the `memory_group` of the last task
+        # The `users_activations` that it has run, as typed and as the runs record them. They may have changed a
+        # library's settings, so the worker runs no other activation.
+        self.activations: set[frozenset[str]] = set()
         variables = dict.fromkeys(THREAD_VARIABLES, str(settings.threads))
         if settings.gpus:
             variables["CUDA_VISIBLE_DEVICES"] = ",".join(settings.gpus)
         self._connection, self._other_end = SPAWN.Pipe()
         arguments = (f"{__package__}.worker", variables, self._other_end, settings.threads, builds_headers)
         self.process = SPAWN.Process(target=run_module, args=arguments)
+
+    def may_run(self, activations: frozenset[str]) -> bool:
+        """Whether the worker may take a task with these `users_activations`."""
+        return not self.activations or activations in self.activations
 
     def start(self) -> None:
         """Starts the process, without waiting for it to import its libraries."""

@@ -55,16 +55,19 @@ def compiles_tiny_models(recipes: Sequence[Recipe]) -> bool:
 def leaves_no_state(task: Task, recipe: Recipe) -> bool:
     """Whether a task on this recipe's model leaves no state in its process that could affect a later task.
 
-    A user's activation might leave state, such as a counter in its module or a patch to torch. So a worker ends after
-    such a task, and the next one loads the compiled code from torch's disk cache. Loggers leave state too: trackio goes
-    on writing to the first folder that it was given.
+    A user's file is executed again for each run, but an installed package cannot be. Loggers leave state too: trackio
+    goes on writing to the first folder that it was given.
     """
-    for name in {spec.name for spec in placement(recipe.model).values()}:
-        if source_file(name) or not is_built_in(name):
-            return False
+    if not all(source_file(spec.name) or is_built_in(spec.name) for spec in placement(recipe.model).values()):
+        return False
     if isinstance(task.follow_up, FinetuneFollowUp):
         return not task.follow_up.settings.logger
     return task.follow_up is not None or not enabled_loggers(recipe.logging)
+
+
+def users_activations(recipe: Recipe) -> frozenset[str]:
+    """Returns the names of the recipe's activations that are defined in a user's files."""
+    return frozenset(spec.name for spec in placement(recipe.model).values() if source_file(spec.name))
 
 
 def memory_group(recipe: Recipe) -> str:

@@ -4,7 +4,7 @@ import gc
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -12,7 +12,10 @@ from pathlib import Path
 import torch
 
 import actbench.training.pretrain  # noqa: F401 (imports Lightning, while the garbage collector is off)
-from actbench.errors import Interrupted
+from actbench.activations import get
+from actbench.activations.custom.isolation import isolated
+from actbench.activations.custom.loading import load_afresh
+from actbench.errors import BadInput, Interrupted
 from actbench.messages import copying_warnings
 from actbench.study.launchers.pool import WorkItem
 from actbench.study.tasks import perform
@@ -30,12 +33,32 @@ def main(connection: Connection, threads: int, builds_headers: bool) -> None:
     with suppress(EOFError, ConnectionError):
         while True:
             item: WorkItem = connection.recv()
-            keep_compiled_code(item.keeps_code)
-            if not item.keeps_code:
+            compiled_for = _classes(item)
+            load_afresh(required=True)  # if that fails, the launcher retries the task in a new worker
+            keeps_code = item.keeps_code and _classes(item) == compiled_for
+            keep_compiled_code(keeps_code)
+            if not keeps_code:
                 torch.compiler.reset()
                 torch.compiler.config.recompile_limit = recompile_limit
             _perform(item, connection)
             _free_memory()
+
+
+def _classes(item: WorkItem) -> list[type]:
+    """Returns the classes of the user's activations, if the task is to reuse the code that was compiled for them.
+
+    Loading a file afresh gives a new class only if the last run has changed the file's state.
+    """
+    with suppress(BadInput):  # the task reports it properly
+        return [get(name) for name in item.activations if item.keeps_code]
+    return []
+
+
+@contextmanager
+def _restoring_torch(item: WorkItem) -> Iterator[None]:
+    """Undoes what a user's activation does to torch during the task: changed settings, patches and global hooks."""
+    with suppress(ValueError), isolated() if item.activations else nullcontext():  # raised after a patch is undone
+        yield
 
 
 def _perform(item: WorkItem, connection: Connection) -> None:
@@ -50,7 +73,7 @@ def _perform(item: WorkItem, connection: Connection) -> None:
                 connection.send(warning)
 
     try:
-        with _output_to(item.log), copying_warnings(send_warning):
+        with _output_to(item.log), copying_warnings(send_warning), _restoring_torch(item):
             result = perform(item.task, item.runs)
     except Interrupted as error:
         raise SystemExit(error.exit_code) from None

@@ -19,7 +19,10 @@ from safetensors.torch import save_model
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from actbench.activations import get
+from actbench.activations.custom.loading import load_afresh
 from actbench.config import Recipe, schema
+from actbench.config.placement import placement
 from actbench.data.tasks.encoding import EncodedExamples, batches, epoch_order, longest_first
 from actbench.data.tasks.overlap import TRAINED_ROWS, row_hashes
 from actbench.data.tokens.batches import Batch
@@ -73,16 +76,19 @@ def finetune(plans: Iterable[FinetunePlan], partner: HardwareRecord | None = Non
 
     `partner` is the hardware record of a paired run. If it is given, the runs train in that run's precision.
     """
-    parent = None  # the id of the last compiled run's parent
+    compiled_for = None  # the last compiled run's parent, and the classes of its activations
     warn = Warnings()
     for plan in plans:
         if not plan.run.is_finished:
             hardware = _hardware(plan).in_precision_of(partner)
-            if hardware.compiled and plan.parent.id != parent:
-                parent = plan.parent.id
-                reset_compiler(plan.parent.recipe.model.n_layers)
             return_freed_memory()  # releases the previous model's memory before the next model is loaded
             warn(plan)
+            load_afresh(required=False)
+            model = recipe_of(plan.parent).model
+            code = plan.parent.id, [get(spec.name) for spec in placement(model).values()]
+            if hardware.compiled and code != compiled_for:
+                compiled_for = code
+                reset_compiler(model.n_layers)
             log.info(f"{plan.run.id}: {_finetune(plan, hardware)}")
         yield plan.run
 
