@@ -14,12 +14,11 @@ from statistics import fmean
 import pandas as pd
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import has_result
 from actbench.analysis.curves import X, slot_curves
 from actbench.analysis.labels import label, labels
 from actbench.analysis.layer_shapes import POINTS
 from actbench.analysis.model_curves import IN_RANGE
-from actbench.analysis.quantities import rank_by_shape, text_name, values_of
+from actbench.analysis.quantities import has_result, rank_by_shape, text_name, values_of
 from actbench.analysis.suites import task_score
 from actbench.config.placement import short_name
 from actbench.store import FINDINGS, Run, list_runs

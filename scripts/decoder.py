@@ -110,8 +110,8 @@ def _of_length() -> pd.DataFrame:
     table = published().set_index(["source", "activation"]).loc[wanted].reset_index()
     table.index = table["activation"].map(TITLES) + " minus " + table["against"].map(TITLES)
     for length, model in LENGTHS.items():
-        findings = [tested_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
-        table[length] = [finding.difference.mean for finding in findings]
+        rows = [tested_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
+        table[length] = [comparison.mean for comparison in rows]
     return table
 
 

@@ -16,16 +16,15 @@ import raft_tables
 import raft_task_tables
 from scipy import stats
 from sources import BERT, BOOKS, MIXED_TEXT, SOURCES, Setup, Source, setup_of
-from study_tables import RESULTS, Pair, finding_by_seed, finding_on_tasks, read_rows, results_of
+from study_tables import RESULTS, Pair, Scores, comparison_by_seed, comparison_on_tasks, read_rows, results_of
 
-from actbench.analysis.controls import ControlTest
 from actbench.analysis.estimates import Estimate
-from actbench.analysis.grids import GRID_SEED
+from actbench.analysis.grids import GRID_SEED, shared_draws
 from actbench.analysis.labels import usual_partner
 from actbench.analysis.layer_shapes import layer_effect
-from actbench.analysis.quantities import Quantity
-from actbench.analysis.statistics import Difference
-from actbench.analysis.task_means import Results, shared_draws
+from actbench.analysis.quantities import METRICS, Quantity
+from actbench.analysis.reasons import detects
+from actbench.analysis.rows import Comparison
 from actbench.report.quantities import WORDINGS
 
 FILE = RESULTS.parent / "tests.csv"
@@ -118,6 +117,11 @@ def as_csv() -> str:
     return str(pd.DataFrame(rows).convert_dtypes().to_csv(index=False, float_format="%.4g", lineterminator="\n"))
 
 
+def _estimate(comparison: Comparison) -> Estimate:
+    assert comparison.estimate is not None, "every published experiment has a pair of runs"
+    return comparison.estimate
+
+
 def _pairs(source: Source, model: str, labels: Iterable[str]) -> list[Pair]:
     """Returns the pairs to compare: USUAL_PAIRS, each activation with its baseline, and the study's `comparisons`."""
     present, study = sorted(set(labels)), source.files[0]
@@ -134,7 +138,7 @@ def _pairs(source: Source, model: str, labels: Iterable[str]) -> list[Pair]:
 
 
 def _experiment(
-    source: Source, model: str, pair: Pair, measure: str, difference: Difference, rows: pd.DataFrame
+    source: Source, model: str, pair: Pair, measure: str, difference: Comparison, rows: pd.DataFrame
 ) -> PairedExperiment:
     setup = source.setup(model)
     remark = source.remark or (STALLS if (setup.kind, setup.start) == (BERT, "plain") else "")
@@ -142,7 +146,7 @@ def _experiment(
         remark = ONE_PAIR
     runs = tuple(sorted(rows[rows["activation"].isin(pair)]["run"]))
     return PairedExperiment(
-        *pair, measure, difference.estimate, difference.pairs, source.name, model, setup, source.text, runs, remark
+        *pair, measure, _estimate(difference), difference.pairs, source.name, model, setup, source.text, runs, remark
     )
 
 
@@ -157,10 +161,10 @@ def _of_losses(source: Source) -> Iterator[PairedExperiment]:
             rows = pd.concat([rows, first[~first["activation"].isin(rows["activation"])]])
         losses = rows.pivot(index="seed", columns="activation", values="validation_loss")
         for pair in _pairs(source, model, losses.columns):
-            finding = finding_by_seed(*(dict(losses[label].dropna()) for label in pair))
-            paired_rows = rows[rows["seed"].isin(list(finding.by_seed))]
-            experiment = _experiment(source, model, pair, LOSS, finding.difference, paired_rows)
-            yield replace(experiment, by_seed=finding.by_seed)
+            comparison = comparison_by_seed(*(dict(losses[label].dropna()) for label in pair))
+            paired_rows = rows[rows["seed"].isin(list(comparison.by_seed))]
+            experiment = _experiment(source, model, pair, LOSS, comparison, paired_rows)
+            yield replace(experiment, by_seed=comparison.by_seed)
 
 
 def _of_follow_ups(source: Source) -> Iterator[PairedExperiment]:
@@ -188,8 +192,10 @@ def _of_measure(
         measure = subject + (f", with {examples} examples" if examples else "")
         fails_control = False
         if not of_control.empty:
-            shorter = finding_on_tasks(results_of(of_control, quantity), results[study["baseline"]], tasks).difference
-            fails_control = not ControlTest("", quantity, shorter).is_passed
+            shorter = comparison_on_tasks(
+                results_of(of_control, quantity), results[study["baseline"]], tasks, METRICS[quantity]
+            )
+            fails_control = not detects(shorter)
         for pair in _pairs(source, model, results):
             treatment, baseline = (results[label] for label in pair)
             if set(tasks) <= treatment.keys() & baseline.keys():
@@ -211,21 +217,21 @@ def _subjects(tasks: Sequence[str], quantity: Quantity) -> dict[str, list[str]]:
     return subjects
 
 
-def _difference(treatment: Results, baseline: Results, tasks: Sequence[str], *, has_subsets: bool) -> Difference:
+def _difference(treatment: Scores, baseline: Scores, tasks: Sequence[str], *, has_subsets: bool) -> Comparison:
     """Returns the paired difference, with the pre-training seeds as the independent units.
 
     If all pairs share a few random subsets of the training examples, and the subsets give the larger standard error,
     the subsets are the units instead.
     """
-    over_seeds = finding_on_tasks(treatment, baseline, tasks).difference
+    over_seeds = comparison_on_tasks(treatment, baseline, tasks)
     if not has_subsets or len(shared_draws(baseline[tasks[0]])) < 2:
         return over_seeds
 
-    def by_subset(results: Results) -> Results:
+    def by_subset(results: Scores) -> Scores:
         return {task: {seeds[::-1]: score for seeds, score in results[task].items()} for task in tasks}
 
-    over_subsets = finding_on_tasks(by_subset(treatment), by_subset(baseline), tasks).difference
-    return max(over_seeds, over_subsets, key=lambda difference: difference.estimate.error or 0.0)
+    over_subsets = comparison_on_tasks(by_subset(treatment), by_subset(baseline), tasks)
+    return max(over_seeds, over_subsets, key=lambda difference: _estimate(difference).error or 0.0)
 
 
 def _source(name: str) -> Source:
@@ -258,12 +264,12 @@ def _stated_in_raft_tasks() -> Iterator[PairedExperiment]:
 def _stated_in_polycom_claims() -> Iterator[PairedExperiment]:
     """Yields the three hypotheses that the study polycom-claims pre-registered in addition to its claims."""
     source, model = _source(hypotheses.STUDY), hypotheses.MODEL
-    fits = hypotheses.approximation().difference
+    fits = hypotheses.approximation()
     yield PairedExperiment(
-        "poly_relu", "relu", hypotheses.APPROXIMATION, fits.estimate, fits.pairs, source.name, "one hidden layer"
+        "poly_relu", "relu", hypotheses.APPROXIMATION, _estimate(fits), fits.pairs, source.name, "one hidden layer"
     )
     pair, ranks = ("poly_norm", "swiglu"), read_rows(f"{source.name}-follow-ups").query("task == 'rank'")
-    yield _experiment(source, model, pair, hypotheses.RELATIVE_RANK, hypotheses.relative_rank().difference, ranks)
+    yield _experiment(source, model, pair, hypotheses.RELATIVE_RANK, hypotheses.relative_rank(), ranks)
     runs = read_rows(f"{source.name}-runs")
     ratio = hypotheses.PREREGISTERED.token_equivalent.ratio
     assert ratio is not None
@@ -292,10 +298,10 @@ def _of_changes(experiments: Sequence[PairedExperiment]) -> Iterator[PairedExper
     ):
         for (*where, name), experiment in to_gelu.items():
             if tuple(where) == later and (first := to_gelu.get((*earlier, name))):
-                change = finding_by_seed(experiment.by_seed, first.by_seed).difference
+                change = comparison_by_seed(experiment.by_seed, first.by_seed)
                 measure = f"change of the {LOSS} from {first.model}"
                 runs = first.runs + experiment.runs
-                yield replace(experiment, measure=measure, estimate=change.estimate, runs=runs, by_seed={})
+                yield replace(experiment, measure=measure, estimate=_estimate(change), runs=runs, by_seed={})
 
 
 def _of_published_models() -> Iterator[PairedExperiment]:
@@ -317,10 +323,10 @@ def _of_published_models() -> Iterator[PairedExperiment]:
                 given = [f"{settings[key]}={value}" for key, value in zip(keys, values, strict=True) if pd.notna(value)]
                 label = f"raf ({', '.join([*given, *['clipped'] * bool(clip_norm)])})"
                 scores = (dict(zip(side["seed"], side["score"], strict=True)) for side in (runs, gelu))
-                difference = finding_by_seed(*scores).difference
+                difference = comparison_by_seed(*scores)
                 remark = OTHER_PRECISION if (task, values[0]) == ("sst2", 2e-4) else ONE_CHECKPOINT
                 experiment = PairedExperiment(
-                    label, "gelu", f"score on {task}", difference.estimate, difference.pairs, name, model
+                    label, "gelu", f"score on {task}", _estimate(difference), difference.pairs, name, model
                 )
                 yield replace(experiment, runs=(*runs["run"], *gelu["run"]), remark=remark)
 
@@ -335,13 +341,13 @@ def _without_runs() -> Iterator[PairedExperiment]:
         )
         yield replace(experiment, setup=setup, text=MIXED_TEXT)
     losses = read_rows("raft-text-losses").query("stated")
-    stalled = finding_by_seed(dict(losses["raf"]), dict(losses["gelu"])).difference
-    experiment = PairedExperiment("raf", "gelu", LOSS, stalled.estimate, stalled.pairs, "raft-text", "raft-bert-mini")
+    stalled = comparison_by_seed(dict(losses["raf"]), dict(losses["gelu"]))
+    experiment = PairedExperiment("raf", "gelu", LOSS, _estimate(stalled), stalled.pairs, "raft-text", "raft-bert-mini")
     yield replace(experiment, setup=setup_of("raft/mini/pretrain-bert-gelu"), text=MIXED_TEXT, remark=STALLS)
     losses = read_rows("trainer-runs").pivot(index="seed", columns="activation", values="validation_loss")
     for name in losses.columns.drop("gelu"):
-        difference = finding_by_seed(dict(losses[name]), dict(losses["gelu"])).difference
+        difference = comparison_by_seed(dict(losses[name]), dict(losses["gelu"]))
         experiment = PairedExperiment(
-            name, "gelu", f"{LOSS} per byte", difference.estimate, difference.pairs, "trainer", TUTORIALS_MODEL
+            name, "gelu", f"{LOSS} per byte", _estimate(difference), difference.pairs, "trainer", TUTORIALS_MODEL
         )
         yield replace(experiment, text=BOOKS, remark="another trainer")

@@ -2,7 +2,7 @@
 
 import pandas as pd
 from sources import setup_of
-from study_tables import RESULTS, finding_by_seed, read_rows
+from study_tables import RESULTS, comparison_by_seed, read_rows
 
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd
 
@@ -49,7 +49,7 @@ def _cells(tasks: list[str], scores: pd.DataFrame, gelu: pd.DataFrame | None = N
 
 
 def _gain(scores: pd.Series, gelu: pd.Series) -> str:
-    difference = finding_by_seed(dict(scores), dict(gelu)).difference
+    difference = comparison_by_seed(dict(scores), dict(gelu))
     assert difference.mean is not None and difference.interval_95 is not None
     mean, low, high = map(fixed(1, "+"), (difference.mean, *difference.interval_95))
     return f"{mean} [{low}, {high}]"

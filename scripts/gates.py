@@ -4,7 +4,7 @@ import pandas as pd
 from league_tables import matched
 from study_tables import RESULTS, at_most, by_seed, markdown, read_rows, read_study, tested_together, verdict
 
-from actbench.analysis.findings import Finding
+from actbench.analysis.rows import Comparison
 from actbench.report.numbers import difference_cell
 
 BASELINE = "swiglu"
@@ -55,5 +55,5 @@ def tables() -> dict[str, str]:
     return {"model and its activation": markdown(headings, lines)}
 
 
-def _cell(finding: Finding) -> str:
-    return at_most(difference_cell(finding.difference, 3), 4)
+def _cell(comparison: Comparison) -> str:
+    return at_most(difference_cell(comparison, 3), 4)

@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
-from study_tables import by_seed, finding_by_seed, markdown, read_rows
+from study_tables import by_seed, comparison_by_seed, markdown, read_rows
 
 from actbench.analysis.exchange import Worth, in_tokens
-from actbench.analysis.findings import Finding
+from actbench.analysis.rows import Comparison
 from actbench.report.numbers import difference_cell, with_interval
 
 STUDY, MODEL = "polycom-claims", "polycom-dense-quiet"
@@ -30,9 +30,8 @@ class TwoBudgets(NamedTuple):
     def token_equivalent(self) -> Worth:
         losses = by_seed(self.study, self.model)
         budget_gains = by_seed(self.study, self.shorter)["swiglu"] - by_seed(self.study, self.longer)["swiglu"]
-        finding = finding_by_seed(dict(losses["poly_norm"]), dict(losses["swiglu"]))
-        gains = losses["swiglu"] - losses["poly_norm"]
-        return in_tokens(list(gains), list(budget_gains), self.ratio, finding.difference)
+        comparison = comparison_by_seed(dict(losses["poly_norm"]), dict(losses["swiglu"]))
+        return in_tokens(comparison, list(budget_gains), self.ratio)
 
 
 PREREGISTERED = TwoBudgets("AdamW, 2 tokens per parameter", STUDY, MODEL, f"{MODEL}-shorter", MODEL, 1.5)
@@ -43,18 +42,18 @@ TUNED = [
 ]
 
 
-def approximation() -> Finding:
+def approximation() -> Comparison:
     """Compares PolyReLU with ReLU on the log-log slope of error against parameters, averaged over three targets."""
     slopes = read_rows(f"{STUDY}-fits").set_index("activation").filter(like="slopes.")
     by_activation = slopes.groupby("activation").mean()
-    return finding_by_seed(*(dict(enumerate(by_activation.loc[name])) for name in ("poly_relu", "relu")))
+    return comparison_by_seed(*(dict(enumerate(by_activation.loc[name])) for name in ("poly_relu", "relu")))
 
 
-def relative_rank() -> Finding:
+def relative_rank() -> Comparison:
     """Compares PolyNorm with SwiGLU on effective rank, divided by that of a random matrix of the same shape."""
     rows = read_rows(f"{STUDY}-follow-ups").query("task == 'rank'")
     ranks = rows.pivot(index="pretraining_seed", columns="activation", values="score")
-    return finding_by_seed(dict(ranks["poly_norm"]), dict(ranks["swiglu"]))
+    return comparison_by_seed(dict(ranks["poly_norm"]), dict(ranks["swiglu"]))
 
 
 def tables() -> dict[str, str]:
@@ -71,8 +70,8 @@ def tables() -> dict[str, str]:
         )
     fits, rank = approximation(), relative_rank()
     stated = [
-        ["PolyReLU minus ReLU: log-log slope of the error", difference_cell(fits.difference, 2), _in_favour(fits, -1)],
-        ["PolyNorm minus SwiGLU: relative rank", difference_cell(rank.difference, 3), _in_favour(rank, +1)],
+        ["PolyReLU minus ReLU: log-log slope of the error", difference_cell(fits, 2), _in_favour(fits, -1)],
+        ["PolyNorm minus SwiGLU: relative rank", difference_cell(rank, 3), _in_favour(rank, +1)],
     ]
     return {
         "PolyNorm against SwiGLU, with": markdown(["equivalent extra tokens, % (95% CI)", "verdict"], convergence),
@@ -80,5 +79,5 @@ def tables() -> dict[str, str]:
     }
 
 
-def _in_favour(finding: Finding, sign: int) -> str:
-    return f"{sum(sign * difference > 0 for difference in finding.by_seed.values())} of {len(finding.by_seed)}"
+def _in_favour(comparison: Comparison, sign: int) -> str:
+    return f"{sum(sign * difference > 0 for difference in comparison.by_seed.values())} of {len(comparison.by_seed)}"

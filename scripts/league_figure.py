@@ -6,7 +6,7 @@ from league_tables import RANKED_MODEL, checked_functions, differences, matched
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from actbench.analysis.statistics import Difference
+from actbench.analysis.rows import Comparison
 from actbench.report.figures.drawing import save, style
 
 # The final held-out losses of T5-base in Narang et al. 2021, arXiv 2102.11972, where bilinear is called LiGLU.
@@ -53,7 +53,7 @@ def draw() -> None:
     save(figure, Path(__file__).parents[1] / "docs" / "images" / "league.svg")
 
 
-def _draw_ours(axes: Axes, by_height: dict[float, Difference], label: str, colour: str) -> None:
+def _draw_ours(axes: Axes, by_height: dict[float, Comparison], label: str, colour: str) -> None:
     means = []
     for height, difference in by_height.items():
         assert difference.mean is not None and difference.interval is not None

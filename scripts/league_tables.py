@@ -7,7 +7,7 @@ from study_tables import Pair, read_rows, read_study, tested_together
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import MATCHED
-from actbench.analysis.statistics import Difference
+from actbench.analysis.rows import Comparison
 
 RANKED_MODEL = "gpt-long"
 NAMES = "model.activation.name"
@@ -24,14 +24,14 @@ def checked_functions() -> list[str]:
 
 
 @cache
-def differences(model: str) -> dict[Pair, Difference]:
+def differences(model: str) -> dict[Pair, Comparison]:
     """Returns the pre-registered differences in this model, each Holm-corrected within its family of comparisons."""
     study = read_study("league-long" if model == RANKED_MODEL else "league-long-checks")
     losses = _at_best_lr(model).pivot(index="seed", columns="activation", values="validation_loss")
     assert losses.notna().all(axis=None), f"an activation lacks a seed in {model}"
-    results: dict[Pair, Difference] = {}
+    results: dict[Pair, Comparison] = {}
     for pairs in _ranking_families(study) if model == RANKED_MODEL else [_family_of_check(study)]:
-        results |= {pair: finding.difference for pair, finding in tested_together(losses, pairs).items()}
+        results |= tested_together(losses, pairs)
     return results
 
 

@@ -1,13 +1,11 @@
 """The per-task tables of polycom-details.md, from the study polycom-verdicts, in the layout of a study's report."""
 
 import pandas as pd
-from study_tables import findings_on, markdown, read_rows, results_of
+from study_tables import comparisons_on, markdown, read_rows, results_of, scores_table
 
-from actbench.analysis.comparisons import FAILED_CONTROL
 from actbench.analysis.quantities import METRICS, Quantity
-from actbench.report.quantities import WORDINGS
 from actbench.report.spelling import spelled, task_title
-from actbench.report.tables.by_task import SUBSET, TaskRow, task_table
+from actbench.report.tables.by_task import SUBSET
 
 QUARTER = "SwiGLU, a quarter of the steps"
 
@@ -34,18 +32,16 @@ def _title(task: str) -> str:
 def _by_task(model: str, quantity: Quantity) -> str:
     measured = _follow_ups().dropna(subset=quantity)
     of_model = measured[measured["model"] == model]
-    results = {name: results_of(rows, quantity) for name, rows in of_model.groupby("activation")}
-    tasks, others = sorted(results["swiglu"]), [name for name in results if name != "swiglu"]
+    results = {spelled(name): results_of(rows, quantity) for name, rows in of_model.groupby("activation")}
+    results = {"SwiGLU": results["SwiGLU"], **results}
+    _, *others = results
     results[QUARTER] = results_of(measured[measured["model"] == f"{model}-quarter"], quantity)
-    (control,) = findings_on(results, [(QUARTER, "swiglu")], METRICS[quantity]).values()
-    obstacle = None if control.verdict == "worse" else FAILED_CONTROL
-    rows = [TaskRow("SwiGLU", results["swiglu"])]
+    metric = METRICS[quantity]
+    (control,) = comparisons_on(results, [(QUARTER, "SwiGLU")], metric).values()
+    comparisons = [control]
     for name in others:
-        (finding,) = findings_on(results, [(name, "swiglu")], METRICS[quantity], obstacle=obstacle).values()
-        rows.append(TaskRow(spelled(name), results[name], finding))
-    rows.append(TaskRow(QUARTER, results[QUARTER], control))
-    table = task_table("", "", {task: _title(task) for task in tasks}, rows, WORDINGS[quantity].scale)
-    return table.to_markdown().partition("| activation ")[2]
+        comparisons += comparisons_on(results, [(name, "SwiGLU")], metric, control=control).values()
+    return scores_table(metric, {task: _title(task) for task in sorted(results["SwiGLU"])}, results, comparisons)
 
 
 def _items() -> str:

@@ -84,9 +84,8 @@ class Claim:
     def verdict(self) -> str:
         if all(experiment.fails_control for experiment in self.pooled_experiments):
             return "no verdict"
-        n_pairs = sum(experiment.pairs for experiment in self.pooled_experiments)
         by_model = [_merged(experiments) for experiments in self.by_model.values()]
-        return in_words(pooled_verdict(self.estimate, by_model, n_pairs, self.better))
+        return in_words(pooled_verdict(self.estimate, by_model, self.better))
 
     @property
     def by_model(self) -> dict[object, list[PairedExperiment]]:

@@ -7,7 +7,7 @@ import pandas as pd
 from costs import counts_of
 from study_tables import at_most, by_seed, changes_to_gelu, tested_alone, verdict
 
-from actbench.analysis.statistics import Difference
+from actbench.analysis.rows import Comparison
 from actbench.report.numbers import difference_cell
 
 
@@ -24,7 +24,7 @@ class Lengths(NamedTuple):
     def changes_of(self, model: str) -> list[str]:
         return [*self.changes, f"budget.steps={self.steps[model]}"]
 
-    def change_with_length(self) -> Difference:
+    def change_with_length(self) -> Comparison:
         """Returns RAF's difference from GELU in the long runs minus that in the short runs, paired by seed."""
         short, long = (by_seed(self.study, model) for model in self.steps)
         return changes_to_gelu(short, long, ["raf"])["raf"]
@@ -50,9 +50,9 @@ def _rows(width: int, lengths: Lengths) -> str:
         losses = by_seed(lengths.study, model)
         counts = counts_of("femto/bert-local", *lengths.changes_of(model))
         tokens_per_parameter = float(f"{counts['tokens'] / counts['parameters']:.2g}")
-        finding = tested_alone(losses, "raf", "gelu")
+        comparison = tested_alone(losses, "raf", "gelu")
         cells = [str(width), f"{steps:,}", f"{tokens_per_parameter:g}", f"{losses['gelu'].mean():.3f}"]
-        text += f"| {' | '.join([*cells, difference_cell(finding.difference), verdict(finding)])} |\n"
+        text += f"| {' | '.join([*cells, difference_cell(comparison), verdict(comparison)])} |\n"
     return (
         text + f"| {width} | long minus short | | | {at_most(difference_cell(lengths.change_with_length()), 4)} | |\n"
     )

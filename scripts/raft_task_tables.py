@@ -5,18 +5,17 @@ The comparisons were pre-registered in raft-tasks.yaml and raft-draws.yaml.
 
 from collections.abc import Sequence
 from itertools import product
+from statistics import fmean
 from typing import NamedTuple
 
-from study_tables import finding_on_tasks, findings_on, read_rows, results_of
+from study_tables import Scores, comparison_on_tasks, comparisons_on, read_rows, results_of, scores_table
 
-from actbench.analysis.findings import Finding
 from actbench.analysis.quantities import METRICS
-from actbench.analysis.statistics import Difference
-from actbench.analysis.task_means import Results, task_means
+from actbench.analysis.rows import Comparison
 from actbench.data.tasks.glue import GROUPS
-from actbench.report.numbers import SCORE, difference_cell
+from actbench.report.numbers import difference_cell
 from actbench.report.spelling import task_title
-from actbench.report.tables.by_task import SUBSET, TaskRow, task_table
+from actbench.report.tables.by_task import SUBSET
 
 MIN_GAIN = 3  # a task is sensitive to pre-training if pre-training gains at least this many points
 MODEL = "bert-pairs-long"
@@ -40,16 +39,16 @@ class Setting(NamedTuple):
     train_size: str
     study: str = "raft-tasks"
 
-    def results(self, row: str) -> Results:
+    def results(self, row: str) -> Scores:
         """Returns the scores of one of the ROWS, in percent. Empty if the study does not have that row."""
         runs = read_rows(f"{self.study}-follow-ups")
         is_of_row = (runs[["model", "activation", "tune"]] == ROWS[row]).all(axis="columns")
         return results_of(runs[is_of_row & (runs["train_size"] == self.train_size)])
 
-    def difference(self, row: str, against: str = GELU) -> Difference:
-        return finding_on_tasks(self.results(row), self.results(against), self.tasks, METRICS["score"]).difference
+    def difference(self, row: str, against: str = GELU) -> Comparison:
+        return comparison_on_tasks(self.results(row), self.results(against), self.tasks, METRICS["score"])
 
-    def as_reported(self, row: str) -> Finding:
+    def as_reported(self, row: str) -> Comparison:
         """Returns the difference from GELU, corrected as in the study's report: claims and controls are uncorrected."""
         family = [(FROZEN, GELU), (RAF, FROZEN)]
         if self in (FEW, ALL):  # in the other settings, RAF against GELU is a claim
@@ -57,14 +56,14 @@ class Setting(NamedTuple):
         if (row, GELU) not in family:
             family = [(row, GELU)]
         results = {label: {task: self.results(label)[task] for task in self.tasks} for pair in family for label in pair}
-        return findings_on(results, family, METRICS["score"])[row, GELU]
+        return comparisons_on(results, family, METRICS["score"])[row, GELU]
 
     @property
     def sensitive_tasks(self) -> Setting:
         """This setting, restricted to the tasks that are sensitive to pre-training."""
-        gelu = task_means(self.results(GELU), self.tasks)
-        untrained = task_means(self.results(UNTRAINED), self.tasks)
-        constant = task_means(_without_model("constant"), self.tasks)  # SQuAD has no constant baseline
+        gelu = _task_means(self.results(GELU), self.tasks)
+        untrained = _task_means(self.results(UNTRAINED), self.tasks)
+        constant = _task_means(_without_model("constant"), self.tasks)  # SQuAD has no constant baseline
         improved = [task for task in self.tasks if gelu[task] - untrained[task] >= MIN_GAIN]
         return self._replace(tasks=tuple(task for task in improved if gelu[task] > constant.get(task, 0)))
 
@@ -86,17 +85,22 @@ def tables() -> dict[str, str]:
     }
 
 
-def trainable_minus_frozen() -> dict[Setting, Difference]:
+def trainable_minus_frozen() -> dict[Setting, Comparison]:
     """Returns trainable minus frozen RAF in fine-tuning, on the sensitive tasks, Holm-corrected over the settings."""
     results = {}
     for setting, row in product(SETTINGS, (RAF, FROZEN)):
         results[f"{row} {setting.title}"] = {task: setting.results(row)[task] for task in setting.sensitive_tasks.tasks}
     pairs = [(f"{RAF} {setting.title}", f"{FROZEN} {setting.title}") for setting in SETTINGS]
-    findings = findings_on(results, pairs, METRICS["score"])
-    return {setting: findings[pair].difference for setting, pair in zip(SETTINGS, pairs, strict=True)}
+    comparisons = comparisons_on(results, pairs, METRICS["score"])
+    return {setting: comparisons[pair] for setting, pair in zip(SETTINGS, pairs, strict=True)}
 
 
-def _without_model(rule: str) -> Results:
+def _task_means(scores: Scores, tasks: Sequence[str]) -> dict[str, float]:
+    """Returns each task's mean score. Every model has the same number of fine-tuning runs."""
+    return {task: fmean(scores[task].values()) for task in tasks if task in scores}
+
+
+def _without_model(rule: str) -> Scores:
     """Returns the scores, in percent, of a baseline that uses no model and therefore has no seeds."""
     rows = read_rows("task-baselines").itertuples()
     return {row.task: {(0, 0): 100 * row.score} for row in rows if row.baseline == rule}
@@ -104,18 +108,17 @@ def _without_model(rule: str) -> Results:
 
 def _scores(setting: Setting) -> str:
     present = [row for row in ROWS if setting.results(row).keys() & setting.tasks]
-    rows = [TaskRow(row, setting.results(row), None if row == GELU else setting.as_reported(row)) for row in present]
-    rows += [TaskRow(title, _without_model(rule)) for rule, title in WITHOUT_MODEL.items()]
-    rows = [row for row in rows if row.results.keys() & setting.tasks]
+    rows = {row: setting.results(row) for row in present}
+    rows |= {title: _without_model(rule) for rule, title in WITHOUT_MODEL.items()}
+    rows = {title: scores for title, scores in rows.items() if scores.keys() & setting.tasks}
     subsets = set(read_rows("task-baselines").query("subset")["task"])
     headings = {task: task_title(task) + (SUBSET if task in subsets else "") for task in setting.tasks}
-    table = task_table("", setting.title, headings, rows, SCORE)
-    return table.to_markdown().partition("| activation ")[2]
+    return scores_table(METRICS["score"], headings, rows, [setting.as_reported(row) for row in present if row != GELU])
 
 
 def _preregistered_comparisons() -> str:
     sensitive = [setting.sensitive_tasks for setting in SETTINGS]
-    rows: dict[str, Sequence[Difference]] = {
+    rows: dict[str, Sequence[Comparison]] = {
         "**RAF minus GELU**": [setting.difference(RAF) for setting in sensitive],
         "RAF minus frozen RAF": list(trainable_minus_frozen().values()),
         "GELU, a quarter of the steps minus all steps": [setting.difference(QUARTER) for setting in sensitive],

@@ -15,7 +15,7 @@ from typing import Any
 import typer
 from pydantic import BaseModel
 
-from actbench.analysis.claims import Claim
+from actbench.analysis.plan import Claim
 from actbench.cli.main import app
 from actbench.config import corpus, finetuning, model, schema
 from actbench.config.approximation import ApproximationSection
@@ -64,10 +64,9 @@ SETTINGS: dict[str, type[BaseModel]] = {
 }
 PYTHON: dict[str, list[str] | None] = {  # module -> the names to document; None means its `__all__`
     "actbench": None,
-    "actbench.trial.results.summary": ["TrialSummary"],
-    "actbench.trial.results.result": ["Result"],
-    "actbench.trial.results.evidence": ["Evidence"],
-    "actbench.analysis.statistics": ["Difference"],
+    "actbench.trial.summary": ["TrialSummary"],
+    "actbench.trial.results": ["Result"],
+    "actbench.analysis.rows": ["Comparison"],
     "actbench.analysis.exchange": ["Worth"],
     "actbench.activations.swapping.swap": ["Swap", "Replacement"],
     "actbench.activations": None,

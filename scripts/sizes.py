@@ -5,7 +5,7 @@ from pooled import POLY_NORM, POLY_RELU, RAF_IN_BERTS, Claim
 from study_tables import markdown, read_rows
 
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.scaling import slope_over_sizes
+from actbench.analysis.sizes import slope_over_sizes
 from actbench.report.numbers import millions, with_interval
 from actbench.report.spelling import spelled
 

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pandas as pd
 
-from actbench.analysis.findings import Finding, Question, compare
+from actbench.analysis.compare import compare
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.observations import LOSS, Metric, Obstacle, observed
-from actbench.analysis.statistics import Difference
-from actbench.analysis.task_means import Results
-from actbench.analysis.verdicts import MARGIN, Policy, in_words
+from actbench.analysis.rows import LOSS, Comparison, Metric, Observation, Setup
+from actbench.analysis.verdicts import MARGIN, in_words
 from actbench.config.reading.resolve import read_chain
 from actbench.report.numbers import Rounded, difference_cell
+from actbench.report.tables.by_task import task_table
 
+Scores = Mapping[str, Mapping[tuple[int, int], float]]  # by task, and then by (pre-training seed, fine-tuning seed)
 Pair = tuple[str, str]  # the labels of an activation and of its baseline
 
 RESULTS = Path(__file__).parents[1] / "docs" / "results" / "record"
@@ -49,8 +49,8 @@ def by_seed(table: str, model: str, column: str = "validation_loss") -> pd.DataF
     return runs.pivot(index="seed", columns="activation", values=column)
 
 
-def results_of(follow_ups: pd.DataFrame, quantity: str = "score") -> Results:
-    """Converts the rows of downstream jobs, for one model and one activation, to `Results`. Scores are in percent."""
+def results_of(follow_ups: pd.DataFrame, quantity: str = "score") -> Scores:
+    """Converts the rows of downstream jobs, for one model and one activation, to `Scores`. Scores are in percent."""
     rows = follow_ups if "seed" in follow_ups else follow_ups.assign(seed=0)  # an evaluation has no seed of its own
     results: dict[str, dict[tuple[int, int], float]] = {}
     for (task, *seeds), value in rows.groupby(["task", "pretraining_seed", "seed"])[quantity].mean().items():
@@ -58,49 +58,64 @@ def results_of(follow_ups: pd.DataFrame, quantity: str = "score") -> Results:
     return results
 
 
-def findings_on(
-    results: Mapping[str, Results],
+def observed(label: str, scores: Scores, setup: Setup) -> list[Observation]:
+    """Returns the observations of one activation, all of whose runs have finished."""
+    observations = []
+    for task, values in scores.items():
+        for (seed, repeat), value in values.items():
+            observations.append(
+                Observation(setup=setup, activation=label, seed=seed, repeat=repeat, task=task, value=value)
+            )
+    return observations
+
+
+def comparisons_on(
+    results: Mapping[str, Scores],
     pairs: Sequence[Pair],
     metric: Metric = LOSS,
     margin: float = MARGIN,
-    obstacle: Obstacle | None = None,
-) -> dict[Pair, Finding]:
-    """Returns the finding for each pair of labels, Holm-corrected as one family, as in a study's report."""
-    observations = [each for label in results for each in observed(label, results[label], metric)]
-    questions = [Question(*pair, obstacle=obstacle) for pair in pairs]
-    return dict(zip(pairs, compare(observations, questions, Policy(margin=margin)), strict=True))
+    control: Comparison | None = None,
+) -> dict[Pair, Comparison]:
+    """Compares each pair of labels by the mean over their tasks, Holm-corrected as one family, as a study does."""
+    observations, planned = [], []
+    for pair in pairs:
+        tasks = tuple(dict.fromkeys(task for label in pair for task in results[label]))
+        setup = Setup(" minus ".join(pair), metric, tasks=tasks)
+        observations += [each for label in pair for each in observed(label, results[label], setup)]
+        planned.append(Comparison(setup, *pair, control=control))
+    return dict(zip(pairs, compare(observations, planned, margin), strict=True))
 
 
-def finding_on_tasks(treatment: Results, baseline: Results, tasks: Sequence[str], metric: Metric = LOSS) -> Finding:
-    """Returns the finding on the mean over these tasks, without correction for multiple comparisons."""
+def comparison_on_tasks(treatment: Scores, baseline: Scores, tasks: Sequence[str], metric: Metric = LOSS) -> Comparison:
+    """Returns the comparison on the mean over these tasks, without correction for multiple comparisons."""
     sides = {"treatment": treatment, "baseline": baseline}
     results = {label: {task: side.get(task, {}) for task in tasks} for label, side in sides.items()}
-    return findings_on(results, [("treatment", "baseline")], metric)["treatment", "baseline"]
+    return comparisons_on(results, [("treatment", "baseline")], metric)["treatment", "baseline"]
 
 
-def finding_by_seed(treatment: Mapping[int, float], baseline: Mapping[int, float]) -> Finding:
-    """Returns the finding for one value per seed, without correction for multiple comparisons."""
+def comparison_by_seed(treatment: Mapping[int, float], baseline: Mapping[int, float]) -> Comparison:
+    """Returns the comparison for one value per seed, without correction for multiple comparisons."""
     first, second = ({"": {(seed, 0): value for seed, value in side.items()}} for side in (treatment, baseline))
-    return finding_on_tasks(first, second, [""])
+    return comparison_on_tasks(first, second, [""])
 
 
-def tested_together(losses: pd.DataFrame, pairs: list[Pair], margin: float = MARGIN) -> dict[Pair, Finding]:
-    """Applies `findings_on` to a table with a row for each seed, and a column for each label."""
+def tested_together(losses: pd.DataFrame, pairs: list[Pair], margin: float = MARGIN) -> dict[Pair, Comparison]:
+    """Applies `comparisons_on` to a table with a row for each seed, and a column for each label."""
     results = {label: {"": {(seed, 0): loss for seed, loss in losses[label].dropna().items()}} for label in losses}
-    return findings_on(results, pairs, margin=margin)
+    return comparisons_on(results, pairs, margin=margin)
 
 
-def tested_alone(losses: pd.DataFrame, name: str, baseline: str) -> Finding:
-    """Returns the finding for one pair of columns, without correction for multiple comparisons."""
+def tested_alone(losses: pd.DataFrame, name: str, baseline: str) -> Comparison:
+    """Returns the comparison for one pair of columns, without correction for multiple comparisons."""
     return tested_together(losses, [(name, baseline)])[name, baseline]
 
 
-def changes_to_gelu(first: pd.DataFrame, second: pd.DataFrame, names: list[str]) -> dict[str, Difference]:
+def changes_to_gelu(first: pd.DataFrame, second: pd.DataFrame, names: list[str]) -> dict[str, Comparison]:
     """Returns how each activation's difference from GELU changes from `first` to `second`, Holm-corrected."""
     before, after = (losses.sub(losses["gelu"], axis="index") for losses in (first, second))
     both = after.add_suffix(" after").join(before.add_suffix(" before"))
-    findings = tested_together(both, [(f"{name} after", f"{name} before") for name in names])
-    return {name: finding.difference for name, finding in zip(names, findings.values(), strict=True)}
+    comparisons = tested_together(both, [(f"{name} after", f"{name} before") for name in names])
+    return dict(zip(names, comparisons.values(), strict=True))
 
 
 def markdown(headings: list[str], lines: list[list[str]]) -> str:
@@ -109,16 +124,25 @@ def markdown(headings: list[str], lines: list[list[str]]) -> str:
     return text + "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 
-def verdict(finding: Finding) -> str:
+def scores_table(
+    metric: Metric, headings: Mapping[str, str], rows: Mapping[str, Scores], comparisons: Sequence[Comparison]
+) -> str:
+    """Returns a table of scores by task as a study's report has it, without its first header cell."""
+    sides = {label: observed(label, scores, Setup("", metric)) for label, scores in rows.items()}
+    table = task_table(metric, headings, sides, comparisons, has_mean=len(headings) > 1)
+    return table.to_markdown().partition("| activation ")[2]
+
+
+def verdict(comparison: Comparison) -> str:
     """Returns the verdict as the manual words it."""
-    return in_words(finding.verdict, finding.is_below_margin)
+    return in_words(comparison.verdict, comparison.is_below_margin)
 
 
 def _pair_table(losses: pd.DataFrame, pairs: list[Pair]) -> str:
     """Returns a table with a row for each pair, Holm-corrected as one family."""
     text = "| Δ loss (95% CI) | verdict |\n|---|---:|---|\n"
-    for (name, baseline), finding in tested_together(losses, pairs).items():
-        text += f"| {name} minus {baseline} | {difference_cell(finding.difference)} | {verdict(finding)} |\n"
+    for (name, baseline), comparison in tested_together(losses, pairs).items():
+        text += f"| {name} minus {baseline} | {difference_cell(comparison)} | {verdict(comparison)} |\n"
     return text
 
 

@@ -36,14 +36,12 @@ def pytest_runtest_protocol(item):
     """Drawing takes most of a report's time. So its figures stay blank, unless the test is `slow` or for `figures`."""
     if item.get_closest_marker("figures") or item.get_closest_marker("slow"):
         return (yield)
-    from actbench.report.sections import Contents
+    from actbench.report.sections import draw
 
-    draw = Contents._draw
+    def draw_blank(folder, name, title, caption, plot):
+        return draw(folder, name, title, caption, _write_blank_figure)
 
-    def draw_blank(contents, name, title, caption, plot, detail=False):
-        return draw(contents, name, title, caption, _write_blank_figure, detail)
-
-    with mock.patch.object(Contents, "_draw", draw_blank):
+    with mock.patch("actbench.report.sections.draw", draw_blank):
         return (yield)
 
 

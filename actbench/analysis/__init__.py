@@ -1,10 +1,10 @@
 """Statistical analysis of runs. Every command gets its verdicts from this package, and only renders them.
 
-    run folders (from_runs.py) | other trainers' logs (actbench/verdict) | the published results
-        -> observations.py: one metric value per run, and the checks that a comparison is fair
-        -> findings.py: `compare` pairs them by seed, tests them, and applies Holm's correction
-        -> verdicts.py: the rule that turns a confidence interval into a verdict
+    run folders (observe.py) | other trainers' logs (actbench/verdict) | the published record (scripts/)
+        -> rows.Observation: a row per run and metric
+        -> compare.compare: pairs them by seed, tests them, and applies Holm's correction
+        -> rows.Comparison: the difference, with a verdict (verdicts.py) or the reason for none (reasons.py)
 
-comparisons.py groups run folders (cohorts.py, suites.py), and chooses which variants to compare. claims.py and
-trials.py draw the conclusions of a study and of `actbench try` from the findings.
+For run folders, start reading at `results.compare_runs`, which chooses what to compare. claims.py, sizes.py,
+exchange.py and gain_retention.py answer further questions from the comparisons.
 """

@@ -22,7 +22,7 @@ from torch.func import functional_call, grad, vmap
 
 from actbench.activations import code_hash, create, get
 from actbench.activations.notation import name_and_options
-from actbench.analysis.statistics import Difference, t_test
+from actbench.analysis.estimates import Estimate, paired
 from actbench.config.approximation import ApproximationSection
 from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
@@ -168,9 +168,9 @@ def slopes(fits: Sequence[Fit]) -> dict[str, float]:
     return by_seed
 
 
-def mean_slope(by_seed: dict[str, float]) -> Difference:
-    """Returns the mean of the per-seed `slopes`, with its confidence interval."""
-    return t_test(by_seed.values())
+def mean_slope(by_seed: dict[str, float]) -> Estimate | None:
+    """Returns the mean of the per-seed `slopes`, with its standard error; None if no seed has a slope."""
+    return paired(list(by_seed.values())) if by_seed else None
 
 
 def piecewise_bound(pieces: int) -> float:

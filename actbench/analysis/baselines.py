@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from actbench.analysis.cohorts import Cohort, grouped
+from actbench.analysis.cohorts import grouped
 from actbench.config.placement import short_name
 from actbench.store import Run
 
@@ -25,11 +25,9 @@ class Baselines:
 Baseline = str | Baselines
 
 
-def baseline_in(cohort: Cohort, baseline: Baseline) -> str:
-    """Returns the name or label of the cohort's baseline."""
-    if isinstance(baseline, str):
-        return baseline
-    return baseline.by_model.get(cohort.variants[0].first.recipe.name, baseline.usual)
+def baseline_of(run: Run, baseline: Baseline) -> str:
+    """Returns the name or label of the baseline of this run's model."""
+    return baseline if isinstance(baseline, str) else baseline.by_model.get(run.recipe.name, baseline.usual)
 
 
 def default_baseline(runs: Sequence[Run]) -> Baseline:

@@ -8,22 +8,19 @@ replacement) is treated like an activation.
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from statistics import median
 from typing import Any, Literal, NotRequired, TypedDict
 
 from actbench.analysis.cohort_names import Group, Subject, cohort_names, model_names
 from actbench.analysis.grids import Choice, choose
 from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, unique_labels
-from actbench.analysis.quantities import Quantity, main_quantity, text_name
+from actbench.analysis.quantities import text_name
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
-from actbench.config.placement import activation_in_label, as_label, as_named_in_runs, short_name
-from actbench.errors import unknown_name_hint
 from actbench.legacy.compat import corrected_faults, recorded_code
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
-from actbench.store.schema import AnalysisRecord, Measure, Settings, Summary
+from actbench.store.schema import AnalysisRecord, Measure, Settings
 
 SeedKey = tuple[int, int]  # (pre-training seed, fine-tuning seed); a pre-training run has 0 for the second
 
@@ -32,7 +29,7 @@ TREATMENT = {*COEFFICIENT_SETTINGS, "compile", TUNE}  # fine-tuning settings tha
 ANALYSIS = "analyze"  # the kind of run that inspects a model's internals, and has no loss or score
 
 
-class Setup(TypedDict):
+class SharedSettings(TypedDict):
     """Everything that the runs of a cohort share."""
 
     kind: str
@@ -53,8 +50,6 @@ class Variant:
     runs: Mapping[SeedKey, Run]
     repeats: tuple[Run, ...] = ()  # older runs, superseded by a newer run with the same seeds
     choices: Mapping[int, Choice] = field(default_factory=dict)  # the grid search of each pre-training seed
-    has_namesake: bool = False  # another variant has the same name but different code, so the label ends in a hash
-    failed: tuple[Run, ...] = ()  # diverged or crashed runs whose seeds have no result
 
     @property
     def ids(self) -> tuple[str, ...]:
@@ -64,21 +59,6 @@ class Variant:
     def first(self) -> Run:
         """The run of the lowest seed."""
         return next(iter(self.runs.values()))
-
-    @property
-    def summaries(self) -> list[Summary]:
-        """The summaries of the variant's runs, which must be finished."""
-        return [run.summary for run in self.runs.values()]
-
-    @property
-    def parameters(self) -> int:
-        """The model's parameter count."""
-        return self.first.info["model"]["parameters"]
-
-    @property
-    def tokens_per_second(self) -> float:
-        """The pre-training throughput: the median over runs, since other load may have slowed some of them."""
-        return median(summary["tokens_per_second"] for summary in self.summaries)
 
 
 @dataclass(frozen=True, eq=False)
@@ -90,16 +70,9 @@ class Cohort:
     text: str | None  # the evaluation corpus
     measure: Measure
     variants: tuple[Variant, ...]
-    unfinished: frozenset[str] = frozenset()  # labels of runs that have no result yet
     model: str = ""  # the name without the fine-tuning settings
     model_hash: str = ""  # hash of the pre-training setup
-    quantity: Quantity = "loss"  # the metric to compare; a run with several metrics is in one cohort per metric
     text_label: str = ""  # the corpus's display name: without the path, unless that would be ambiguous
-
-    @property
-    def subject(self) -> str | None:
-        """The task or evaluation corpus, as a claim names it."""
-        return self.task if self.text is None else text_name(self.text)
 
     @property
     def runs(self) -> list[Run]:
@@ -127,42 +100,6 @@ class Cohort:
         if settings is None:
             return None
         return int(settings.get("train_size") or 0) or "all"
-
-    def find_variant(self, name: str) -> Variant | None:
-        """Returns the variant labelled `name`, or else the only one with that activation.
-
-        Returns None if `name` is the label of an unfinished variant. In a cohort that was not fine-tuned, a label
-        with a tuning mode, such as "raf (tune=bitfit)", matches by its activation.
-        """
-        name = self._as_spelt_here(name)
-        exact = [variant for variant in self.variants if variant.label == as_label(name)]
-        candidates = exact or self._with_activation(name)
-        return candidates[0] if len(candidates) == 1 else None
-
-    def why_not_found(self, name: str, *, may_be_mistyped: bool = False) -> str:
-        """Returns the reason why `find_variant` returns None.
-
-        `may_be_mistyped` adds a spelling hint. A study needs none, since its names are checked when it is read.
-        """
-        known = [variant.label for variant in self.variants]
-        if self._with_activation(self._as_spelt_here(name)):
-            return f"several variants of {name}: choose one of {', '.join(known)}"
-        hint = f" ({unknown_name_hint(name, known)})" if may_be_mistyped else ""
-        return f"no finished run with {name} here to compare with{hint}"
-
-    def _as_spelt_here(self, name: str) -> str:
-        if name in self.unfinished:
-            return name
-        return as_named_in_runs(name, [variant.first.activation for variant in self.variants])
-
-    def _with_activation(self, name: str) -> list[Variant]:
-        if name in self.unfinished:
-            return []
-        is_tuned = "finetune" in self.variants[0].first.info
-        activation = short_name(name)
-        if f"{TUNE}=" in name and not is_tuned:
-            activation = activation_in_label(name)
-        return [variant for variant in self.variants if short_name(variant.first.activation) == activation]
 
 
 def grouped[Item, Key: Hashable](items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list[Item]]:
@@ -209,9 +146,9 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
     for name, model, group, members in zip(names, models, groups, runs_by_setup.values(), strict=True):
         task, text, measure = group.subject
         variants = _variants(members, settings, choices)
-        cohort = Cohort(name, task, text, measure, variants, quantity=main_quantity(task))
+        cohort = Cohort(name, task, text, measure, variants)
         results.append(replace(cohort, model=model, model_hash=group.pretraining_hash))
-    label_of_text = _text_labels({cohort.text for cohort in results if cohort.text is not None})
+    label_of_text = _text_labels(results)
     results = [replace(cohort, text_label=label_of_text.get(cohort.text or "", "")) for cohort in results]
     return sorted(results, key=_table_order)
 
@@ -221,9 +158,14 @@ def _table_order(cohort: Cohort) -> tuple[str, int, str, str, str]:
     return family, cohort.parameters, cohort.name, cohort.task or "", cohort.text or ""
 
 
-def _text_labels(texts: Iterable[str]) -> dict[str, str]:
-    by_name = grouped(texts, text_name)
-    return {text: name if len(alike) == 1 else text for name, alike in by_name.items() for text in alike}
+def _text_labels(groups: Sequence[Cohort]) -> dict[str, str]:
+    """Returns each corpus's name or, if different corpora share that name, its path."""
+    hashes = {cohort.text: cohort.runs[0].info["data"]["hash"] for cohort in groups if cohort.text is not None}
+    label_of: dict[str, str] = {}
+    for name, paths in grouped(hashes, text_name).items():
+        is_one_corpus = len({hashes[path] for path in paths}) == 1
+        label_of |= {path: name if is_one_corpus else path for path in paths}
+    return label_of
 
 
 def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
@@ -240,10 +182,10 @@ def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
     return variants
 
 
-def run_setup(run: Run, chosen: Sequence[str] = ()) -> Setup:
+def run_setup(run: Run, chosen: Sequence[str] = ()) -> SharedSettings:
     """Returns the settings that all runs of this run's cohort share, without the grid-searched keys in `chosen`."""
     settings = finetune_settings(run)
-    shared: Setup = {
+    shared: SharedSettings = {
         "kind": run.kind,
         "recipe": _shared_recipe(run, chosen),
         "data": run.info["data"]["hash"],
@@ -315,7 +257,7 @@ def finetune_settings(run: Run) -> Settings:
     return settings
 
 
-def _group(runs: Sequence[Run], shared: Setup, recipe_keys: Sequence[str]) -> Group:
+def _group(runs: Sequence[Run], shared: SharedSettings, recipe_keys: Sequence[str]) -> Group:
     """Returns the metadata from which `cohort_names` builds a name for the cohort of these runs."""
     first = runs[0]
     text = first.info["data"].get("text", "") if first.measure == "evaluate" else None
@@ -338,8 +280,7 @@ def _variants(runs: list[Run], chosen: Sequence[str], choices: Mapping[str, Choi
     unique = unique_labels(groups)
     variants = []
     for name, code_hash in sorted(groups):
-        variant = _variant(unique[name, code_hash], groups[name, code_hash], choices)
-        variants.append(replace(variant, has_namesake=variant.label != name))
+        variants.append(_variant(unique[name, code_hash], groups[name, code_hash], choices))
     return tuple(variants)
 
 

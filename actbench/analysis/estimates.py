@@ -1,11 +1,9 @@
 """Paired differences, t-tests and Holm's correction. verdicts.py turns the confidence intervals into verdicts."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean, stdev, variance
-
-from scipy import special
 
 Interval = tuple[float, float]
 
@@ -26,21 +24,18 @@ class Estimate:
         """The two-sided p-value of the t-test against zero."""
         if self.error is None:
             return None
+        from scipy import special  # slow to import, and a single pair of runs does not need it
+
         return 2 * float(special.stdtr(self.degrees, -abs(self.mean) / self.error))
 
     def interval(self, tests: int = 1) -> Interval | None:
         """Returns the t-interval at a significance level of 5% / `tests`. The default is the 95% CI."""
         if self.error is None:
             return None
+        from scipy import special
+
         half = -float(special.stdtrit(self.degrees, TAIL / tests)) * self.error
         return self.mean - half, self.mean + half
-
-
-def pair_up[Seed: (int, str, tuple[int, int])](
-    treatment: Mapping[Seed, float], baseline: Mapping[Seed, float]
-) -> dict[Seed, float]:
-    """Treatment minus baseline for each seed that both have, in the order of the seeds."""
-    return {seed: treatment[seed] - baseline[seed] for seed in sorted(treatment.keys() & baseline.keys())}
 
 
 def paired(differences: Sequence[float]) -> Estimate:

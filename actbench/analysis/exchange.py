@@ -11,13 +11,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-import numpy as np
-
-from actbench.analysis.cohorts import Variant
-from actbench.analysis.comparisons import result_of
-from actbench.analysis.statistics import ENOUGH_PAIRS, Difference, ratio_interval
+from actbench.analysis.cohorts import grouped, run_setup
+from actbench.analysis.labels import label
+from actbench.analysis.rows import Comparison, runs_of
+from actbench.analysis.statistics import ratio_interval
 from actbench.analysis.two_runs import unshared_keys
-from actbench.store import Run
+from actbench.store import Run, identity_hash
 
 BUDGET = ("budget.steps", "budget.tokens")
 ShorterRuns = Mapping[str, Run]  # the baseline's finished runs on the smaller budget, by the id of the full run
@@ -53,42 +52,48 @@ class Worth:
         return "not shown"
 
 
-def worth_of(variant: Variant, baseline: Variant, difference: Difference | None, shorter: ShorterRuns) -> Worth | None:
-    """Converts the variant's `difference` from the baseline into training tokens.
+def token_equivalent(comparison: Comparison, shorter: ShorterRuns) -> Worth | None:
+    """Converts a difference in validation loss into training tokens.
 
-    Returns None if there are too few pairs, if a pair has no shorter baseline run, or if the difference gets no
-    verdict.
+    Returns None if the comparison has no verdict, or if a pair has no shorter baseline run.
     """
-    seeds = sorted(variant.runs.keys() & baseline.runs.keys())
-    full_runs = [baseline.runs[seed] for seed in seeds]
-    if difference is None or len(seeds) < ENOUGH_PAIRS or any(run.id not in shorter for run in full_runs):
+    full_runs = {run.seed: run for run in runs_of(comparison.baseline_observations) if run.seed in comparison.by_seed}
+    if not comparison.has_verdict or any(run.id not in shorter for run in full_runs.values()):
         return None
-    if difference.withheld:
-        return None
-    shorter_runs = [shorter[run.id] for run in full_runs]
-    ids = tuple(run.id for run in shorter_runs)
+    pairs = [(full_runs[seed], shorter[full_runs[seed].id]) for seed in comparison.by_seed]
+    ids = tuple(short.id for _, short in pairs)
     # The shorter and the full run may differ only in budget. Precision `auto` can depend on the run's length.
-    if any(unshared_keys(run, shorter[run.id], chosen=BUDGET) for run in full_runs):
+    if any(unshared_keys(full, short, chosen=BUDGET) for full, short in pairs):
         return Worth(runs=ids)
-    losses = np.array([result_of(run) for run in full_runs])
-    gains = losses - [result_of(variant.runs[seed]) for seed in seeds]
-    costs = [result_of(run) for run in shorter_runs] - losses
-    budget_ratio = full_runs[0].summary["tokens"] / shorter_runs[0].summary["tokens"]
-    return in_tokens(list(gains), list(costs), budget_ratio, difference, ids)
+    costs = [short.summary["validation_loss"] - full.summary["validation_loss"] for full, short in pairs]
+    full, short = pairs[0]
+    return in_tokens(comparison, costs, full.summary["tokens"] / short.summary["tokens"], ids)
 
 
-def in_tokens(
-    gains: Sequence[float], costs: Sequence[float], budget_ratio: float, tested: Difference, runs: tuple[str, ...] = ()
-) -> Worth:
-    """Converts the per-seed `gains` over the baseline into a ratio of training tokens.
+def shorter_runs(runs: Sequence[Run]) -> ShorterRuns:
+    """Finds, for each finished pre-training run, the longest one that differs from it only by a smaller budget."""
+    pretrained = [run for run in runs if run.measure == "pretrain" and run.is_finished]
+    groups = grouped(pretrained, lambda run: (label(run), run.seed, identity_hash(run_setup(run, BUDGET))))
+    shorter = {}
+    for alike in groups.values():
+        by_tokens = {run.summary["tokens"]: run for run in alike}
+        for run in alike:
+            if smaller := [tokens for tokens in by_tokens if tokens < run.summary["tokens"]]:
+                shorter[run.id] = by_tokens[max(smaller)]
+    return shorter
 
-    `costs` are the increases in the baseline's loss on the smaller budget, per seed. `tested` is the t-test of the
-    gains. The bounds use its confidence level, so they exclude 1 if and only if its interval excludes 0.
+
+def in_tokens(comparison: Comparison, costs: Sequence[float], budget_ratio: float, runs: tuple[str, ...] = ()) -> Worth:
+    """Converts the comparison's gain over the baseline into a ratio of training tokens.
+
+    `costs` are the increases in the baseline's loss on the smaller budget, in the order of the comparison's seeds. The
+    bounds use the confidence level of the comparison's interval, so they exclude 1 if and only if that excludes 0.
     """
-    if tested.interval is None or tested.sd is None:
+    if comparison.interval is None or comparison.sd is None:
         return Worth(runs=runs)
-    low, high = tested.interval
-    critical_t = (high - low) / 2 / (tested.sd / math.sqrt(tested.pairs))
+    gains = [-difference for difference in comparison.by_seed.values()]
+    low, high = comparison.interval
+    critical_t = (high - low) / 2 / (comparison.sd / math.sqrt(comparison.pairs))
     exponents = ratio_interval(gains, costs, critical_t)
     if exponents is None:
         return Worth(runs=runs)

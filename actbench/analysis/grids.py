@@ -6,7 +6,8 @@ values. Test scores are never used.
 """
 
 import math
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from statistics import fmean
 from typing import cast
@@ -104,3 +105,12 @@ def _rank(point: Point) -> tuple[int, list[int], float, list[float]]:
     """Sort key: the most seeds first, then the best score on the selection set, then the smallest values."""
     values = [-math.inf if value is None else value for value in point.values.values()]
     return -len(point.seeds), point.seeds, -point.selection, values
+
+
+def shared_draws(seeds: Iterable[tuple[int, int]]) -> set[int]:
+    """Returns the fine-tuning seeds that are used with several pre-training seeds.
+
+    Such a seed selects the same random subset of the training examples for all of those models.
+    """
+    uses = Counter(draw for _, draw in set(seeds))
+    return {draw for draw, n_pairs in uses.items() if n_pairs > 1}

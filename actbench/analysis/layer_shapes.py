@@ -14,12 +14,13 @@ from numpy.typing import NDArray
 from actbench.analysis.curves import Array, slot_curves
 from actbench.analysis.estimates import CONFIDENCE
 from actbench.analysis.model_curves import FLAT, IN_RANGE
-from actbench.analysis.statistics import RANDOM_SEED, RESAMPLES
 from actbench.config.placement import LAYER, short_name
 from actbench.errors import BadInput
 from actbench.store import Run
 
 POINTS = np.flatnonzero(IN_RANGE)[::10]  # indices into X, for x = -3.0, -2.9, ..., 3.0
+RESAMPLES = 9_999  # if there are more permutations than this, the test samples this many
+RANDOM_SEED = 0  # fixed, so that the same runs give the same numbers
 ROUNDING = 1e-12  # variance fractions that differ by less count as ties
 
 

@@ -8,7 +8,7 @@ from pathlib import PurePath
 from statistics import fmean
 from typing import Literal
 
-from actbench.analysis.observations import LOSS, Metric
+from actbench.analysis.rows import LOSS, Metric
 from actbench.errors import BadInput
 from actbench.store import FINDINGS, Run
 from actbench.store.findings import RankFindings, SimilarityFindings, UnitsFindings
@@ -17,7 +17,6 @@ Quantity = Literal[
     "loss", "score", "bits_per_byte", "rank_up", "rank_down", "similarity", "units_needed", "largest_input"
 ]
 
-MAIN: tuple[Quantity, ...] = ("loss", "score")  # every run except an analysis has one of these as its main result
 METRICS: dict[Quantity, Metric] = {
     "loss": LOSS,
     "score": Metric("score", "higher", "points"),
@@ -55,6 +54,11 @@ def values_of(run: Run) -> dict[Quantity, float]:
     if bits is not None:
         values["bits_per_byte"] = bits
     return values
+
+
+def has_result(run: Run) -> bool:
+    """Whether the run is finished, with a finite result."""
+    return run.status == "finished" and ("task" not in run.info or run.summary["headline"]["value"] is not None)
 
 
 def tokenizer_drops(run: Run) -> list[str]:

@@ -1,24 +1,20 @@
 """Groups a model's tasks into suites, such as GLUE with 100 examples. A suite's tasks share a table and a mean.
 
-A cohort is a group of runs that differ only in activation and seeds (cohorts.py). A suite is a cohort whose result is
-the mean over its tasks, so comparisons, corrections and claims treat it like a single task. Each quantity (metric) has
-its own suites. Evaluation corpora count as tasks, and an analysis is a suite with one task.
+A cohort is a group of runs that differ only in activation and seeds (cohorts.py). Evaluation corpora count as tasks.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from statistics import fmean
-from typing import NamedTuple, get_args
+from typing import NamedTuple
 
-from actbench.analysis.baselines import Baseline, baseline_in
-from actbench.analysis.cohorts import Cohort, Variant, grouped, run_setup
-from actbench.analysis.quantities import Quantity, values_of
-from actbench.analysis.task_means import Results, seed_means
-from actbench.store import Run
+from actbench.analysis.cohorts import Cohort, grouped, run_setup
+from actbench.analysis.rows import Suite, seed_means
+from actbench.analysis.statistics import Spread, spread
 from actbench.store.run import HELD_OUT
 from actbench.store.schema import Summary
 
 GLUE, PROBES, ZERO_SHOT, OWN, TEXTS = "glue", "probes", "zero-shot", "own-tables", "texts"
+TRANSFER, VALIDATION_SETS = "transfer", "validation-sets"  # these suites have no mean
 GLUE_TASKS = ("cola", "sst2", "mrpc", "stsb", "qqp", "mnli", "qnli", "rte", "wnli")  # in the order of its leaderboard
 SQUAD_TASKS = ("squad", "squad_v2")  # each is a suite of its own
 TITLES = {
@@ -27,6 +23,8 @@ TITLES = {
     ZERO_SHOT: "zero-shot tasks",
     OWN: "your own tasks",
     TEXTS: "other corpora",
+    TRANSFER: "transfer tasks",
+    VALIDATION_SETS: "named validation sets",
     "squad": "SQuAD",
     "squad_v2": "SQuAD 2.0",
 }
@@ -35,7 +33,6 @@ TITLES = {
 class SuiteKey(NamedTuple):
     """What the tasks of one table share, besides their model."""
 
-    quantity: Quantity
     kind: str
     train_size: int | str | None
     item_limit: int | None  # see `_item_limit`
@@ -43,8 +40,8 @@ class SuiteKey(NamedTuple):
 
     @property
     def heading(self) -> str:
-        """The table's heading, as in "GLUE with 100 examples, epochs 3". Empty for an analysis."""
-        heading = TITLES.get(self.kind, "")
+        """The table's heading, as in "GLUE with 100 examples, epochs 3"."""
+        heading = TITLES[self.kind]
         if self.train_size is not None:
             heading += f" with {self.train_size} examples"
         if self.item_limit is not None:
@@ -52,41 +49,11 @@ class SuiteKey(NamedTuple):
         return heading + "".join(f", {key} {value}" for key, value in self.settings)
 
 
-@dataclass(frozen=True, eq=False, kw_only=True)
-class SuiteVariant(Variant):
-    """One activation on a suite's tasks. Its `runs` are those of its first task."""
+class FinetuneResult(Summary):
+    """A fine-tuned run's summary with its ID and its fine-tuning seed, as `actbench finetune --json` shows it."""
 
-    parts: Mapping[str, Variant]  # by task
-    results: Results
-
-    @property
-    def ids(self) -> tuple[str, ...]:
-        return tuple(run for part in self.parts.values() for run in part.ids)
-
-
-@dataclass(frozen=True, eq=False, kw_only=True)
-class Suite(Cohort):
-    """One model's cohorts on tasks of one kind, such as GLUE.
-
-    `task` names that kind. `variants` holds only the activations that have results on all tasks.
-    """
-
-    parts: Mapping[str, Cohort]  # by task
-    rows: tuple[SuiteVariant, ...]  # every activation, even if it lacks a task
-    key: SuiteKey
-
-    @property
-    def heading(self) -> str:
-        return self.key.heading
-
-    @property
-    def tasks(self) -> list[str]:
-        return list(self.parts)
-
-    @property
-    def tokens(self) -> int:
-        """The number of tokens that the model was pre-trained on; 0 if that is not recorded."""
-        return self.rows[0].first.pretraining.summary.get("tokens", 0)
+    run: str
+    seed: int
 
 
 def task_score(summary: Summary) -> float:
@@ -99,46 +66,45 @@ def task_score(summary: Summary) -> float:
     return float(value)
 
 
-def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
-    """Puts each fine-tuning, zero-shot, corpus-evaluation or analysis cohort into exactly one suite."""
-    measured = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot", "evaluate", "analyze")]
-    measured = [cohort for cohort in measured if cohort.text != HELD_OUT]
+def mean_over_tasks(results: Sequence[FinetuneResult], tasks: Collection[str]) -> Spread | None:
+    """Averages run summaries over `tasks` for each `seed`, and returns the mean and spread over seeds.
 
-    def key_of(cohort: Cohort) -> SuiteKey:
-        return SuiteKey(cohort.quantity, _kind(cohort), cohort.train_size, _item_limit(cohort, measured))
-
-    groups = grouped(measured, key_of)
-    results = []
-    for key in sorted(groups, key=lambda key: (get_args(Quantity).index(key.quantity), key.heading)):
-        for settings, alike in _by_settings(groups[key]).items():
-            for of_model in grouped(alike, lambda cohort: cohort.model_hash).values():
-                results += [_suite(parts, key._replace(settings=settings)) for parts in _each_task_once(of_model)]
-    return results
-
-
-def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite, list[Suite]]:
-    """Maps each suite that is not a control to its controls, the longest-trained first.
-
-    A control is a suite that has only the baseline. It serves as the control of another suite on the same tasks, if
-    that other suite compares activations or was pre-trained for longer.
+    Only seeds that cover all tasks count. Returns None if there is no such seed, or only one task.
     """
+    scores = {(result["seed"], 0, result["task"]): task_score(result) for result in results}
+    means = seed_means(scores, list(tasks))
+    return spread(means.values()) if len(set(tasks)) > 1 and means else None
 
-    def is_control(suite: Suite, main: Suite) -> bool:
-        if suite.key != main.key or not _have_same_data(suite, main) or not _has_only_baseline(suite, baseline):
-            return False
-        return not _has_only_baseline(main, baseline) or suite.tokens < main.tokens
 
-    longest_first = sorted(all_suites, key=lambda suite: suite.tokens, reverse=True)
-    controls = {}
-    for suite in all_suites:
-        if not any(is_control(suite, main) for main in all_suites):
-            controls[suite] = [other for other in longest_first if is_control(other, suite)]
-    return controls
+def how_counted(sets: Mapping[str, Collection[str]]) -> str:
+    """Returns a sentence on which score represents each task. `sets` lists each task's scored evaluation sets."""
+    several = [f"{task} with the mean of {' and '.join(names)}" for task, names in sets.items() if len(names) > 1]
+    if "mnli" in sets and len(sets["mnli"]) == 1:
+        several = [f"mnli with {next(iter(sets['mnli']))} only, since dev_mismatched is missing"]
+    return "; ".join(["Each task contributes one number, its headline score", *several]) + "."
+
+
+def suites(cohorts: Iterable[Cohort]) -> Iterator[tuple[Suite, list[Cohort]]]:
+    """Yields each suite with its cohorts, one per task. The cohorts must hold only runs that have a result."""
+    measured = [cohort for cohort in cohorts if cohort.task or cohort.text not in (None, HELD_OUT)]
+    groups = grouped(measured, lambda cohort: SuiteKey(_kind(cohort), cohort.train_size, _item_limit(cohort, measured)))
+    for key in sorted(groups, key=lambda key: key.heading):
+        for settings, alike in _by_settings(groups[key]).items():
+            heading = key._replace(settings=settings).heading
+            for of_model in grouped(alike, lambda cohort: cohort.model_hash).values():
+                for parts in _each_task_once(of_model):
+                    model, names = parts[0].model, {part.name for part in parts}
+                    name = names.pop() if len(names) == 1 else model
+                    if key.kind == GLUE:
+                        parts.sort(key=lambda part: GLUE_TASKS.index(str(part.task)))
+                    yield Suite(model, name, key.kind, key.train_size, heading), parts
 
 
 def _kind(cohort: Cohort) -> str:
     if cohort.task is None:
-        return TEXTS if cohort.measure == "evaluate" else cohort.quantity
+        return TEXTS
+    if cohort.measure == "transfer":
+        return TRANSFER
     if cohort.measure == "zero-shot":
         return ZERO_SHOT
     if cohort.variants[0].first.info["task"]["stand_in"]:
@@ -201,68 +167,3 @@ def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:
             yield from ([cohort] for cohort in of_task)
     if unique:
         yield unique
-
-
-def _suite(cohorts: Sequence[Cohort], key: SuiteKey) -> Suite:
-    first = cohorts[0]
-    by_task = {cohort.subject or cohort.quantity: cohort for cohort in cohorts}
-    if first.text and len(by_task) < len(cohorts):  # the corpora have the same name, and differ only in their folders
-        by_task = {str(cohort.text): cohort for cohort in cohorts}
-    tasks = sorted(by_task, key=GLUE_TASKS.index) if _kind(first) == GLUE else sorted(by_task)
-    by_label: dict[str, dict[str, Variant]] = {}
-    for task in tasks:
-        for variant in by_task[task].variants:
-            by_label.setdefault(variant.label, {})[task] = variant
-    rows = tuple(_variant(by_label[label], first.quantity, is_averaged=len(tasks) > 1) for label in sorted(by_label))
-    complete = tuple(row for row in rows if seed_means(row.results, tasks))
-    labels = frozenset(by_label).union(*(cohort.unfinished for cohort in cohorts))
-    return Suite(
-        name=first.name if all(cohort.name == first.name for cohort in cohorts) else first.model,
-        task=_kind(first),
-        text=None,
-        measure=first.measure,
-        variants=complete,
-        unfinished=labels - {variant.label for variant in complete},
-        model=first.model,
-        model_hash=first.model_hash,
-        quantity=first.quantity,
-        parts={task: by_task[task] for task in tasks},
-        rows=rows,
-        key=key,
-    )
-
-
-def _variant(parts: Mapping[str, Variant], quantity: Quantity, *, is_averaged: bool) -> SuiteVariant:
-    """Collects one activation's results by task.
-
-    A suite with a single task uses the headline score, to agree with the comparison on that task.
-    """
-
-    def value(run: Run) -> float:
-        return 100 * task_score(run.summary) if is_averaged and quantity == "score" else values_of(run)[quantity]
-
-    results = {}
-    for task, variant in parts.items():
-        results[task] = {seeds: value(run) for seeds, run in variant.runs.items()}
-    first = next(iter(parts.values()))
-    return SuiteVariant(first.label, first.runs, parts=parts, results=results)
-
-
-def _has_only_baseline(suite: Suite, baseline: Baseline) -> bool:
-    if len(suite.variants) != 1 or suite.unfinished:
-        return False
-    return suite.find_variant(baseline_in(suite, baseline)) is not None
-
-
-def _have_same_data(first: Suite, second: Suite) -> bool:
-    """Whether the suites use the same data and metric on their shared tasks.
-
-    Other tasks are ignored, since all runs of a model may have failed on a task.
-    """
-
-    def data(suite: Suite, task: str) -> tuple[str, str]:
-        run = suite.parts[task].runs[0]
-        return run.info["data"]["hash"], run.summary["headline"]["metric"]
-
-    in_both = first.parts.keys() & second.parts.keys()
-    return bool(in_both) and all(data(first, task) == data(second, task) for task in in_both)

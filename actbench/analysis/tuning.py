@@ -23,6 +23,34 @@ class TunedRuns(NamedTuple):
     tuning_runs: list[Run]
 
 
+class Grids:
+    """The tuning runs of each model and activation. `chosen` are the keys that the grids vary."""
+
+    def __init__(self, tuning_runs: Sequence[Run], chosen: Sequence[str] = ()):
+        self.keys = [LR_KEY, *chosen]
+        self.grids = grouped(tuning_runs, self._key)
+
+    def of(self, run: Run) -> list[Run]:
+        """Returns the tuning runs that chose the settings of a pre-training run."""
+        return self.grids.get(self._key(run), []) if self.grids else []
+
+    def is_tuned(self, run: Run) -> bool:
+        """Whether several learning rates were tried for the run."""
+        return len(_lrs(self.of(run))) > 1
+
+    def lr_at_edge(self, run: Run) -> float | None:
+        """Returns the best learning rate of the run's grid, if it is the lowest or the highest of several."""
+        grid = self.of(run)
+        lrs, finished = _lrs(grid), [each for each in grid if each.is_finished]
+        if len(lrs) < 2 or not finished:
+            return None
+        best = min(finished, key=lambda each: each.summary["validation_loss"]).recipe.optimizer.lr
+        return best if best in (min(lrs), max(lrs)) else None
+
+    def _key(self, run: Run) -> tuple[str, str]:
+        return identity_hash(run_setup(run, self.keys)), _label(run)
+
+
 def at_tuned_lrs(runs: Sequence[Run], tuning_runs: Sequence[Run]) -> TunedRuns:
     """Selects the runs to compare when learning rates were tuned.
 

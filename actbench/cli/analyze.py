@@ -106,11 +106,13 @@ def coefficients(options: AnalysisOptions) -> None:
 
     Example: actbench analyze coefficients bert-nano-local-raf-s0 -o coefficients.svg
     """
+    from actbench.analysis.cohorts import cohorts, named_variants
     from actbench.evaluation.kinds import check_trained
     from actbench.report.figures.coefficients import coefficients_table, plot_coefficients, trajectories
 
     output = options.output or Path("coefficients.svg")
-    paths = trajectories(find_runs_of_kind(options.run, options.runs, check_trained))
+    variants = named_variants(cohorts(find_runs_of_kind(options.run, options.runs, check_trained)))
+    paths = trajectories({name: variant.runs.values() for name, variant in variants.items()})
     plot_coefficients(paths, output)
     table = coefficients_table(paths)
     write_table(table, options.table)

@@ -1,5 +1,6 @@
-"""`actbench compare`: speed-ups and loss differences relative to a baseline."""
+"""`actbench compare`: loss curves, and what their differences are worth in training tokens."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -11,39 +12,47 @@ from actbench.cli.options import (
     FigureOption,
     JsonOption,
     RunsDirOption,
+    results_of_runs,
     runs_to_compare,
-    with_tuned_lr,
 )
 from actbench.cli.output import TableOption, print_tables, write_table
+from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
+
+NO_EQUIVALENT = "The equivalent in training tokens needs a verdict, and the baseline's runs on a smaller budget too."
 
 
 def compare(
     run: AllRunsArgument = None,
     baseline: BaselineOption = None,
     curve: Annotated[
-        Literal["validation", "train"], typer.Option(help="The loss to use; the training loss is smoothed.")
+        Literal["validation", "train"], typer.Option(help="The loss to draw; the training loss is smoothed.")
     ] = "validation",
     output: FigureOption = Path("speedups.svg"),
     table: TableOption = None,
     runs: RunsDirOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Measure how much sooner each run reaches the baseline's final loss, as the PolyCom paper does.
+    """Draw each activation's loss against tokens and FLOPs, and say what its gain is worth in training tokens.
 
-    Runs of one recipe are paired by seed. To test final losses and scores, see actbench runs test. For two single runs
-    side by side, see actbench runs compare.
+    Runs of one recipe are paired by seed. The equivalent in tokens needs the baseline's runs on a smaller budget too,
+    which a study trains with exchange_rate: true. To test scores as well, see actbench runs test.
 
     Example: actbench compare runs/gpt-nano-* --baseline gelu -o speedups.svg
     """
-    from actbench.analysis.baselines import default_baseline
-    from actbench.analysis.speedups import speedups
-    from actbench.report.figures.results import plot_speedups
-    from actbench.report.tables.costs import speedup_table
+    from actbench.report.figures.losses import plot_against_cost
+    from actbench.report.tables.comparisons import main_table
+    from actbench.report.tokens import worth_sentences
 
-    selected, tuned_keys, tuning_runs = with_tuned_lr(runs_to_compare(run, runs))
-    results = speedups(selected, baseline or default_baseline(selected), curve, tuned_keys, tuning_runs)
-    plot_speedups(results, output, curve)
-    results_table = speedup_table(results, curve, selected)
-    write_table(results_table, table)
-    print_tables([results_table], [output], as_json)
+    pretrained = [each for each in runs_to_compare(run, runs) if each.measure == "pretrain"]
+    if not any(each.is_finished for each in pretrained):
+        raise BadInput(Problem("no finished pre-training run among these", hint="see actbench runs list"))
+    results = results_of_runs(pretrained, baseline)
+    if not any(each.pairs for each in results.pretraining):
+        hint = "name runs that differ in the activation alone"
+        raise BadInput(Problem(f"no runs to compare with {results.baseline}", hint=hint))
+    plot_against_cost(results, output, curve)
+    losses = main_table(results)
+    losses = replace(losses, notes=(*losses.notes, *(worth_sentences(results) or [NO_EQUIVALENT])))
+    write_table(losses, table)
+    print_tables([losses], [output], as_json)

@@ -240,7 +240,7 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
     """Prints each model's scores. If there are several tasks and the model has all scores, also prints their mean."""
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.suites import task_score
-    from actbench.report.tables.scores import marked_task
+    from actbench.report.quantities import marked_task
 
     results, means, rows, notes = [], [], [], []
     for model, runs in grouped(finished, lambda run: run.info["parent"]).items():
@@ -275,7 +275,7 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
 
 def _zero_shot_rows(evaluation: Run) -> list[list[str]]:
     """Returns a row for each metric."""
-    from actbench.report.tables.scores import task_marks
+    from actbench.report.quantities import task_marks
 
     summary = evaluation.summary
     marks = task_marks(evaluation)

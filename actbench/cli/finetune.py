@@ -220,9 +220,9 @@ def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
 
     `task_keys` specifies the tasks and their data, using the same keys as a downstream job in a study file.
     """
-    from actbench.analysis.aggregates import FinetuneResult, mean_over_tasks
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.grids import choose
+    from actbench.analysis.suites import FinetuneResult, mean_over_tasks
     from actbench.evaluation.task_warnings import warn_of_results
     from actbench.store import Run
     from actbench.study.follow_ups import announce, check_data, plan_finetuning_runs
@@ -367,7 +367,7 @@ def _print_scores(
 
     For a task with a grid search in `choices`, also prints how many grid points were tried and which was chosen.
     """
-    from actbench.analysis.aggregates import how_counted
+    from actbench.analysis.suites import how_counted
 
     rows = []
     for data in tasks:

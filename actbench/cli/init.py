@@ -54,7 +54,7 @@ baseline: gelu                 # all other activations are compared with this on
 experiments:
   - recipe: recipe.yaml
     axes:                      # every combination is a run
-      seed: [0, 1, 2, 3, 4, 5] # a verdict needs at least six seeds
+      seed: [0, 1, 2, 3, 4, 5] # fewer seeds give much wider intervals
       model.activation.name: [gelu, mine.py:SoftCube]
 """,
 }

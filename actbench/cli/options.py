@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, get_type_hints
@@ -21,6 +21,7 @@ from actbench.report.numbers import plural
 
 if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
+    from actbench.analysis.results import Results
     from actbench.analysis.tuning import TunedRuns
     from actbench.store import Run
 
@@ -219,6 +220,29 @@ def runs_to_compare(references: list[str] | None, folder: Path, where: str | Non
     if len(compared) < len(runs):
         log.info(f"left out: the runs with seed {GRID_SEED}, which tried the points of a grid")
     return compared
+
+
+def results_of_runs(
+    runs: list[Run], baseline: str | None, grid: Sequence[str] = (), margin: float | None = None
+) -> Results:
+    """Compares the runs at their tuned learning rates. Raises BadInput if no model has a run of the given `baseline`.
+
+    `grid` names the fine-tuning settings to choose on the selection set.
+    """
+    from actbench.analysis.baselines import default_baseline
+    from actbench.analysis.exchange import shorter_runs
+    from actbench.analysis.plan import StudyPlan
+    from actbench.analysis.results import compare_runs
+
+    runs, keys, tuning_runs = with_tuned_lr(runs)
+    plan = StudyPlan(margin=margin) if margin else StudyPlan()
+    results = compare_runs(
+        runs, baseline or default_baseline(runs), plan, [*grid, *keys], tuning_runs, shorter_runs(runs)
+    )
+    if baseline and results.sides and not any(results.baselines.values()):
+        why = results.why_not_found(baseline, next(iter(results.sides)), may_be_mistyped=True)
+        raise BadInput(Problem(why, "--baseline"))
+    return results
 
 
 def with_tuned_lr(runs: list[Run]) -> TunedRuns:

@@ -20,6 +20,7 @@ from actbench.cli.options import (
     RunsDirOption,
     WhereOption,
     find_runs_of_kind,
+    results_of_runs,
     runs_to_compare,
     shared_options,
     with_tuned_lr,
@@ -199,9 +200,9 @@ def curves(
 
     Example: actbench plot curves bert-nano-local-gelu-s0 bert-nano-local-raf-s0 --x time -o curves.pdf
     """
-    from actbench.analysis.speedups import Resource
+    from actbench.analysis.losses import Resource
     from actbench.evaluation.kinds import check_pretraining
-    from actbench.report.figures.results import plot_curves
+    from actbench.report.figures.losses import plot_curves
 
     if bool(run) == (where is not None):
         raise BadInput(WHICH)
@@ -225,24 +226,16 @@ def scaling(
 ) -> None:
     """Plot each activation's loss difference against the number of parameters, and give its slope per doubling.
 
-    The runs must share one set-up at several model sizes. Budget, batch and learning rate may vary with the size.
+    Models of one architecture form a series. The output names every setting that varies with their size.
 
     Example: actbench plot scaling --where 'seed>=0' --baseline swiglu -o scaling.pdf
     """
-    from actbench.analysis.baselines import default_baseline
-    from actbench.analysis.comparisons import compare_runs
-    from actbench.analysis.scaling import size_trends
-    from actbench.report.scaling import plot_scaling, scaling_table, trend_sentences
+    from actbench.analysis.sizes import size_trends
+    from actbench.report.sizes import plot_scaling, scaling_table, trend_sentences
 
     if run and where is not None:
         raise BadInput(WHICH)
-    compared, keys, tuning_runs = with_tuned_lr(_pretraining_runs(run, runs, where))
-    comparison_set = compare_runs(compared, baseline or default_baseline(compared), keys, tuning_runs=tuning_runs)
-    if baseline and comparison_set.all and not any(comparison.is_baseline for comparison in comparison_set.all):
-        raise BadInput(
-            Problem(comparison_set.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline")
-        )
-    trends = size_trends(comparison_set.all)
+    trends = size_trends(results_of_runs(_pretraining_runs(run, runs, where), baseline))
     if not trends:
         message = "these runs do not compare two activations in one set-up at several model sizes"
         raise BadInput(

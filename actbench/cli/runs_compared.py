@@ -16,8 +16,8 @@ from actbench.cli.options import (
     RunsDirOption,
     RunsOption,
     WhereOption,
+    results_of_runs,
     runs_to_compare,
-    with_tuned_lr,
 )
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, unknown_name_hint
@@ -25,7 +25,10 @@ from actbench.files import RUNS
 from actbench.report.tables.layout import bullets, wrapped
 
 if TYPE_CHECKING:
+    from actbench.analysis.results import Results
+    from actbench.analysis.rows import Comparison
     from actbench.analysis.two_runs import NumberPair
+    from actbench.store import Run
 
 MAX_STEPS = 10  # maximum number of validation losses printed when comparing two runs
 
@@ -39,18 +42,23 @@ def compare(
     """Show two runs side by side: their recipes, data, machines and results, and whether they are a pair.
 
     Two runs cannot show that a difference is significant. With several seeds, use actbench runs test for the final
-    results, and actbench compare for where a loss curve reaches the baseline's final loss.
+    results, and actbench compare for what a gain is worth in training tokens.
 
     Example: actbench runs compare bert-nano-local-gelu-s0 bert-nano-local-raf-s0
     """
     from actbench.analysis.two_runs import side_by_side
+    from actbench.report.answers import comparison_facts, sentence
     from actbench.store import find_run
 
-    facts = side_by_side(find_run(a, runs), find_run(b, runs))
+    pair = [find_run(a, runs), find_run(b, runs)]
+    facts = side_by_side(*pair)
+    comparisons = _comparisons(*pair) if facts["pair"] else []
     if as_json:
-        print_json(facts)
+        print_json({**facts, "comparisons": list(map(comparison_facts, comparisons))})
         return
     print(f"A  {facts['a']}\nB  {facts['b']}\n\n{facts['why']}")
+    for comparison in comparisons:
+        print("\n".join(wrapped(sentence(comparison), terminal_width())))
     data = facts["data"]
     print("the same data" if data["same"] else f"other data: {data['a']}, {data['b']}")
     for title, rows in {"recipe": facts["recipe"], "machine and software": facts["environment"]}.items():
@@ -66,6 +74,19 @@ def compare(
         if numbers:
             print()
             print_rows([title, "A", "B", "B − A"], map(_difference, numbers))
+
+
+def _comparisons(a: Run, b: Run) -> list[Comparison]:
+    """Returns B minus A in each of their metrics, as every other command would compare them."""
+    from actbench.analysis.compare import compare
+    from actbench.analysis.observe import observe
+    from actbench.analysis.rows import Comparison
+    from actbench.analysis.tuning import Grids
+
+    observations = observe([a, b], (), Grids(()))
+    baselines = {each.setup: each.activation for each in observations if each.run == a}
+    others = [each for each in observations if each.run == b and each.setup in baselines]
+    return compare(observations, [Comparison(each.setup, each.activation, baselines[each.setup]) for each in others])
 
 
 def _cell(value: object) -> str:
@@ -84,19 +105,20 @@ def test(
     where: WhereOption = None,
     baseline: BaselineOption = None,
     difference: Annotated[
-        float | None, typer.Option(help="Effect size for the power analysis, in nats of loss or score points.")
+        float | None,
+        typer.Option(help="Say how many seeds would detect this difference, in nats of loss or score points."),
     ] = None,
     grid: Annotated[
         str, typer.Option(metavar="KEYS", help="Fine-tuning settings chosen on the selection set, as in lr.")
     ] = "",
-    power: Annotated[float, typer.Option(help="Statistical power, between 0.05 and 1.")] = 0.8,
+    power: Annotated[float, typer.Option(help="The power to plan for with --difference, between 0.05 and 1.")] = 0.8,
     margin: MarginOption = None,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Test whether final losses and scores differ from a baseline's, paired by seed, and estimate the seeds needed.
+    """Test whether final losses and scores differ from a baseline's, paired by seed.
 
-    For whole loss curves and their crossing, see actbench compare. For two single runs, see actbench runs compare.
+    For loss curves and the equivalent in tokens, see actbench compare. For two single runs, see actbench runs compare.
 
     Example: actbench runs test runs/gpt-nano-* --baseline gelu --difference 0.01
     """
@@ -115,47 +137,34 @@ def test(
     problems += [Problem(f"'{key}' cannot be chosen", "--grid", hint=unknown_name_hint(key, known)) for key in unknown]
     if problems:
         raise BadInput(problems)
-    from actbench.analysis.baselines import default_baseline
-    from actbench.analysis.comparisons import compare_runs
-    from actbench.analysis.verdicts import MARGIN
-    from actbench.report.findings import findings
-    from actbench.report.short_runs import length_notes
-    from actbench.report.tables.differences import result_tables
-    from actbench.report.tables.verdicts import verdict_rows
-
-    chosen, tuned_keys, tuning_runs = with_tuned_lr(runs_to_compare(run, runs, where))
-    comparison_set = compare_runs(
-        chosen,
-        baseline or default_baseline(chosen),
-        settings + tuned_keys,
-        margin=margin or MARGIN,
-        tuning_runs=tuning_runs,
-    )
-    if not comparison_set.all:
-        message = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
-        if any(run.is_finished for run in chosen):
-            message = "imported models and analyses have no result to compare"
-        elif chosen:
-            message = f"none of {len(chosen)} runs is finished"
-        raise BadInput(message)
-    if baseline is not None and not any(comparison.is_baseline for comparison in comparison_set.all):
-        raise BadInput(
-            Problem(comparison_set.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline")
-        )
-    if difference is not None and comparison_set.on_tasks and (comparison_set.pretraining or comparison_set.evaluation):
+    selected = runs_to_compare(run, runs, where)
+    if not any(each.is_finished for each in selected):
+        nothing = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
+        raise BadInput(f"none of {len(selected)} runs is finished" if selected else nothing)
+    results = results_of_runs(selected, baseline, settings, margin)
+    if not results.sides:
+        raise BadInput("these runs have no result to compare")
+    if difference is not None and {"nats", "points"} <= {setup.metric.unit for setup in results.sides}:
         message = "is ambiguous: the runs have both losses (nats) and task scores (points)"
         raise BadInput(Problem(message, "--difference", hint="--where kind=pretrain, or finetune or evaluate"))
-    tables, sentences = (
-        [*result_tables(comparison_set, difference, power), verdict_rows(comparison_set)],
-        findings(comparison_set),
-    )
+    _print_tests(results, difference, power, as_json)
+
+
+def _print_tests(results: Results, difference: float | None, power: float, as_json: bool) -> None:
+    from actbench.analysis.cohorts import grouped
+    from actbench.report.answers import answers, sentences
+    from actbench.report.caveats import missing_runs
+    from actbench.report.ending import further_answers
+    from actbench.report.tables.by_task import suite_tables
+    from actbench.report.tables.comparisons import differences_table, main_table
+
+    compared = [each for each in results.comparisons if each.role != "control"]
+    tables = [main_table(results), *suite_tables(results), differences_table(compared, "verdicts", difference, power)]
     tables = [table for table in tables if table.rows]
     if as_json:
+        by_model = {model: sentences(rows) for model, rows in grouped(compared, lambda each: each.setup.model).items()}
         as_data = [table.to_json() for table in tables]
-        print_json({"baseline": str(comparison_set.baseline), "tables": as_data, "verdicts": sentences})
+        print_json({"baseline": str(results.baseline), "tables": as_data, "verdicts": by_model})
         return
     print("\n".join(table.to_text(terminal_width()) for table in tables))
-    for model, lines in sentences.items():
-        print("\n".join([model, *bullets(lines, terminal_width())]))
-    for note in length_notes(comparison_set.all):
-        print("\n".join(["", *wrapped(note, terminal_width())]))
+    print("\n".join(bullets([*answers(results), *further_answers(results), *missing_runs(results)], terminal_width())))

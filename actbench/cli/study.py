@@ -195,14 +195,15 @@ def run(
 
 def _print_outcome(outcome: Outcome) -> None:
     """Prints the verdict tables. The report's path comes just before the last table, so both stay on the screen."""
-    table = outcome.verdicts
-    while table is not None and table.followed_by is not None:
-        print(f"\n{replace(table, followed_by=None).to_text(terminal_width())}", flush=True)
-        table = table.followed_by
+    from actbench.report.ending import ending
+
+    tables = ending(outcome.results) if outcome.results else []
+    for table in tables[:-1]:
+        print(f"\n{table.to_text(terminal_width())}", end="", flush=True)
     done = plural(outcome.finished, "finished run")
     log.info(f"{done}, {len(outcome.failed)} failed; report: {outcome.report or 'none'}")
-    if table is not None and table.rows:
-        print(f"\n{table.to_text(terminal_width())}", end="")
+    if tables:
+        print(f"\n{tables[-1].to_text(terminal_width())}", end="")
 
 
 @app.command()

@@ -17,7 +17,6 @@ from actbench.cli.options import (
 from actbench.cli.output import print_json, terminal_width
 from actbench.errors import RunFailed, stderr_can_redraw
 from actbench.files import RUNS
-from actbench.messages import log
 
 
 def try_(
@@ -50,7 +49,7 @@ def try_(
         typer.Option(min=0, help="Total time budget. Sets the number of steps or, with --ladder, of model sizes."),
     ] = None,
     steps: Annotated[int | None, typer.Option(min=1, help="Training steps per model, instead of --minutes.")] = None,
-    seeds: Annotated[int, typer.Option(min=2, help="Seeds per activation. A verdict needs at least six.")] = 6,
+    seeds: Annotated[int, typer.Option(min=2, help="Seeds per activation.")] = 6,
     sizes: Annotated[int, typer.Option(min=1, max=4, help="Number of model sizes, doubling in width.")] = 1,
     thorough: Annotated[
         bool,
@@ -122,8 +121,6 @@ def try_(
             folder=runs,
             on_progress=live_table.update if stderr_can_redraw() else None,
         )
-    for label, text in summary.namesakes.items():
-        log.info(f"{label} is {text}")
     if as_json:
         print_json(summary.facts())
     else:

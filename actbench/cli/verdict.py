@@ -49,7 +49,9 @@ def verdict(
 
     summary = summarise(paths, baseline=baseline, metric=metric, better=better, by=by, margin=margin or MARGIN)
     if output is not None:
-        summary.plot(output)
+        from actbench.report.figures.differences import plot_differences
+
+        plot_differences(summary.comparisons, output)
         log.info(f"wrote {output}")
     if as_json:
         print_json(summary.facts())

@@ -23,8 +23,6 @@ SIZE_DEPENDENT_KEYS = (
     "checkpoint",
     "hardware",
 )
-# Possible confounders of a trend over model sizes, each with its name in the report.
-BESIDE_THE_SIZE = {"batch.length": "context length", "corpus.source": "corpus", "optimizer.kind": "optimiser"}
 
 
 def size_independent_key(settings: Iterable[tuple[str, object]]) -> str:

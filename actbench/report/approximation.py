@@ -36,9 +36,9 @@ def _slopes_table(fits: Sequence[Fit]) -> Table:
             {
                 "target": target,
                 "activation": activation,
-                "seeds": slope.pairs,
-                "slope": slope.mean,
-                "slope_interval_95": slope.interval_95,
+                "seeds": len(by_seed),
+                "slope": slope and slope.mean,
+                "slope_interval_95": slope and slope.interval(),
                 "slopes": by_seed,
                 "exact_from": exact_sizes[0] if exact_sizes else None,
             }

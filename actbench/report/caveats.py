@@ -1,19 +1,18 @@
 """The caveats of a report: sentences that limit the scope of its verdicts.
 
 Problems that could make a verdict wrong are not handled here, because the analysis then gives no verdict at all. See
-analysis/observations.py.
-
-A cohort is a group of runs that differ only in activation and seeds. A variant is a cohort's runs with one activation.
+analysis/reasons.py.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
 
-from actbench.analysis.baselines import Baseline, baseline_in
-from actbench.analysis.cohorts import Cohort, Variant, grouped, seed_key
-from actbench.analysis.comparisons import cohorts_by_result
-from actbench.analysis.labels import activation_label, without_attention, without_scale
-from actbench.analysis.task_means import shared_draws
+from actbench.analysis.cohorts import cohorts, grouped
+from actbench.analysis.grids import shared_draws
+from actbench.analysis.labels import label, without_scale
+from actbench.analysis.results import Results
+from actbench.analysis.rows import Observation, finished, runs_of
 from actbench.config import Recipe
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
@@ -24,60 +23,31 @@ PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
 INCOMPARABLE = "cannot be compared with published ones"
 
 
-def caveats(
-    runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = (), tuning_runs: Sequence[Run] = ()
-) -> list[str]:
-    """Returns caveats on missing runs, small scale, synthetic data and tuning.
-
-    `chosen` are the grid-searched keys, and `tuning_runs` are the runs of the grid searches over recipe keys.
-    """
-    finished = [run for run in runs if run.status == "finished"]
-    compared, _ = cohorts_by_result(runs, chosen)
-    models = [cohort for cohort in compared if cohort.measure == "pretrain"]
-    tuned = {run.recipe.name for run in tuning_runs if "optimizer.lr" in chosen}
+def caveats(results: Results) -> list[str]:
+    """Returns caveats on missing runs, small scale, synthetic data, machines and tuning."""
+    runs = [run for run in results.runs if run.is_finished]
     return [
-        *_unfinished(runs),
-        *_leaks(runs),
-        *_pretraining([run for run in finished if run.measure == "pretrain"]),
-        *_task_data(finished),
-        *shared_subset_notes(compared),
-        *_uninformative_scores(finished),
-        *_outputs_alone_matched(compared),
-        *_two_baselines(compared, baseline),
-        *machine_caveats(compared),
-        *_unequal_dropout(compared),
-        *_shared_learning_rates([cohort for cohort in models if cohort.runs[0].recipe.name not in tuned]),
-        *_unequal_searches(compared, baseline),
+        *missing_runs(results),
+        *_pretraining([run for run in runs if run.measure == "pretrain"]),
+        *_checkpoints(runs),
+        *_task_data(runs),
+        *shared_subset_notes(results.observations),
+        *_truncated_examples(runs),
+        *_outputs_alone_matched(results),
+        *_machines(results),
+        *_shared_learning_rates(results),
+        *_unequal_searches([run for run in runs if run.kind == "finetune"], results.chosen),
     ]
 
 
-def _two_baselines(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
-    for name, cohorts in grouped(compared, lambda cohort: baseline_in(cohort, baseline)).items():
-        yield from _other_baselines(cohorts, name)
-
-
-def _other_baselines(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
-    labels = {variant.label for cohort in compared for variant in cohort.variants}
-    for label in sorted(labels - {baseline}):
-        if baseline in labels and without_scale(label) == baseline:
-            yield f"Other scale-matched activations are compared with {label}. Costs are relative to {baseline}."
-    has_other_activations = len(set(map(without_attention, labels))) > 1
-    for label in sorted(labels - {baseline}):
-        if has_other_activations and baseline in labels and without_attention(label) == without_attention(baseline):
-            yield f"Other activations with the same attention as {label} are compared with it, not with {baseline}."
-
-
-def _unfinished(runs: Sequence[Run]) -> Iterator[str]:
-    statuses = Counter(run.status for run in runs if run.status != "finished")
-    if statuses:
-        how = join(f"{number} {status}" for status, number in sorted(statuses.items()))
-        yield f"All results exclude {plural(statuses.total(), 'unfinished run')} ({how})."
-
-
-def _leaks(runs: Sequence[Run]) -> Iterator[str]:
-    labels = Counter(activation_label(run.recipe.model) for run in runs if run.leaked)
-    for label, number in labels.items():
-        yield f"{label} gets no verdict: it let the model see future tokens in {plural(number, 'run')}."
+def missing_runs(results: Results) -> Iterator[str]:
+    """Yields a caveat on the runs that have failed, have not finished, or have not started."""
+    statuses = Counter(run.status for run in results.runs if not run.is_finished)
+    missing = [f"{number} {status}" for status, number in sorted(statuses.items())]
+    if results.plan.not_begun:
+        missing.append(f"{results.plan.not_begun} not started")
+    if missing:
+        yield f"The results exclude {plural(statuses.total() + results.plan.not_begun, 'run')} ({join(missing)})."
 
 
 def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
@@ -89,10 +59,7 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
     tokens = max(run.summary["tokens"] for run in runs)
     on_text = any(recipe.corpus.source != "recall" for recipe in recipes)  # ReBased's models of recall are small too
     if on_text and (parameters < PAPER_PARAMETERS or tokens < PAPER_TOKENS):
-        yield (
-            "These are small-scale results, and do not replicate the papers' numbers. The models in the papers have at "
-            "least 100 M parameters and were trained on billions of tokens."
-        )
+        yield "These are small-scale results: the papers train at least 100 M parameters on billions of tokens."
     if any(map(_has_builtin_text, recipes)):
         yield "The built-in corpus is small and of one genre, not a general pre-training corpus."
     timed = {recipe.name for recipe in recipes if recipe.budget.minutes}
@@ -108,6 +75,18 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
             "which makes them smaller before a rational function. These verdicts therefore compare the activation "
             "together with its initialisation."
         )
+
+
+def _checkpoints(runs: Sequence[Run]) -> Iterator[str]:
+    """Yields a caveat on each published checkpoint, with the effect of swapping its activation."""
+    for run in runs:
+        if run.measure == "import":
+            origin = run.info["origin"]
+            caveat = f"{run.id} is the pretrained checkpoint {origin['from']}, whose training is not recorded here."
+            if swap := run.summary.get("swap"):
+                change = f"{100 * swap['relative']:.2g}% of their standard deviation"
+                caveat += f" Its activation was swapped for {label(run)}, which changed its logits by {change}."
+            yield caveat
 
 
 def _has_builtin_text(recipe: Recipe) -> bool:
@@ -147,30 +126,24 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
         )
 
 
-def shared_subset_notes(compared: Iterable[Cohort]) -> list[str]:
-    """Returns a note for each training-set size at which several pairs were fine-tuned on the same random subset."""
-    shared: dict[int, set[int]] = {}
-    for cohort in compared:
-        draws = shared_draws(map(seed_key, cohort.runs))
-        if draws and isinstance(cohort.train_size, int):
-            shared.setdefault(cohort.train_size, set()).update(draws)
-    return [
-        f"The pairs share {plural(len(draws), 'random subset')} of {size:,} training examples, so the verdicts hold "
-        "only for those examples. To give each pair its own subset, delete these runs and fine-tune again."
-        for size, draws in sorted(shared.items())
-    ]
+def shared_subset_notes(observations: Iterable[Observation]) -> Iterator[str]:
+    """Yields a note for each training-set size at which several pairs were fine-tuned on the same random subset."""
+    by_size = grouped(finished(observations), lambda each: each.setup.suite and each.setup.suite.train_size)
+    for size, of_size in by_size.items():
+        if isinstance(size, int) and (draws := shared_draws((each.seed, each.repeat) for each in of_size)):
+            yield (
+                f"The pairs share {plural(len(draws), 'random subset')} of {size:,} training examples, so the verdicts "
+                "hold only for those examples. To give each pair its own subset, delete these runs and fine-tune again."
+            )
 
 
-def _uninformative_scores(runs: Sequence[Run]) -> Iterator[str]:
-    """Yields caveats on tasks with many truncated examples, and on runs that predict a constant answer."""
+def _truncated_examples(runs: Sequence[Run]) -> Iterator[str]:
     for task, of_task in grouped([run for run in runs if run.task], lambda run: run.task).items():
         shares = []
         for run in of_task:
             shares += [share for name, share in run.summary.get("truncated", {}).items() if name != "train"]
         if max(shares, default=0.0) >= MANY_CUT:
             yield f"On {task}, {max(shares):.0%} of the scored examples exceeded the context length and were truncated."
-        if n_constant := sum(run.answers_constantly for run in of_task):
-            yield f"On {task}, every example gets the same answer in {n_constant} of {plural(len(of_task), 'run')}."
 
 
 def _tasks(runs: Iterable[Run]) -> str:
@@ -186,17 +159,16 @@ def _subset_size(run: Run) -> str:
     return f"{run.info['task']['name']} ({data['items']:,} {of}{paradigms})"
 
 
-def _outputs_alone_matched(compared: Sequence[Cohort]) -> Iterator[str]:
+def _outputs_alone_matched(results: Results) -> Iterator[str]:
     """Yields a caveat on activations for which scale matching, c f(kx), left the input scale k at 1.
 
     The caveat cannot say why k is 1: the run does not record the reason, and a report never executes a user's code.
     """
     labels = set()
-    for cohort in compared:
-        for variant in cohort.variants:
-            scale = variant.first.recipe.model.activation.matched_scale
-            if scale is not None and scale.input == 1:
-                labels.add(without_scale(variant.label))
+    for each in results.observations:
+        scale = each.run and each.run.recipe.model.activation.matched_scale
+        if scale and scale.input == 1:
+            labels.add(without_scale(each.activation))
     if labels:
         yield (
             f"Scale matching rescaled only the outputs of {join(sorted(labels))}. Unless f(kx) is a multiple of f(x), "
@@ -204,23 +176,21 @@ def _outputs_alone_matched(compared: Sequence[Cohort]) -> Iterator[str]:
         )
 
 
-def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
+def _machines(results: Results) -> Iterator[str]:
     """Yields a caveat on the hardware and software that differ between compared runs."""
-    places: dict[tuple[str, ...], list[str]] = {}
-    for cohort in compared:
-        first, *others = map(_machine, cohort.runs)
-        differing = tuple(name for name in first if any(other[name] != first[name] for other in others))
-        if differing:
-            places.setdefault(differing, []).append(" ".join(cohort.title))
-    for differing, names in places.items():
-        yield (
-            f"The compared runs differ in {join(differing)}, so rounding differs and speeds are not comparable. "
-            f"This applies to {join(names)}."
-        )
+    models: dict[str, dict[str, None]] = {}
+    for comparison in results.comparisons:
+        machines = [_machine(run) for run in runs_of([*comparison.observations, *comparison.baseline_observations])]
+        for first, other in pairwise(machines):
+            for name in first:
+                if first[name] != other[name]:
+                    models.setdefault(comparison.setup.model, {})[name] = None
+    for differing, names in grouped(models, lambda model: join(models[model])).items():
+        yield f"The runs of {join(names)} differ in {differing}, so rounding differs and speeds are not comparable."
 
 
 def _machine(run: Run) -> dict[str, object]:
-    """Returns the hardware and software that may differ within a cohort, keyed by the name that the caveat uses."""
+    """Returns the hardware and software that may differ within a pair, keyed by the name that the caveat uses."""
     hardware, environment = run.info["hardware"], run.info["environment"]
     return {
         "processor": environment.get("processor"),
@@ -229,6 +199,7 @@ def _machine(run: Run) -> dict[str, object]:
         "number of threads": hardware.get("threads"),
         "number of devices": hardware.get("devices"),
         "compilation": hardware["compiled"],
+        "attention dropout masks": hardware.get("fused_dropout") and hardware.get("pieces", 1),
         "platform": environment.get("platform"),
         "version of Python": environment.get("python"),
         "version of actbench": environment.get("actbench"),
@@ -236,60 +207,23 @@ def _machine(run: Run) -> dict[str, object]:
     }
 
 
-def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
-    """Yields a caveat if the compared runs used different masks for attention dropout."""
-
-    def fused_splits(run: Run) -> int:
-        """Returns processes × micro-batch splits if the fused kernel drew the dropout masks, and 0 otherwise."""
-        hardware = run.info["hardware"]
-        parts = hardware.get("devices", 1) * hardware.get("nodes", 1) * hardware.get("pieces", 1)
-        return parts if hardware.get("fused_dropout") else 0
-
-    with_dropout = [cohort for cohort in compared if cohort.runs[0].recipe.model.dropout]
-    names = [" ".join(cohort.title) for cohort in with_dropout if len(set(map(fused_splits, cohort.runs))) > 1]
-    if names:
-        yield (
-            f"{join(names)}: the runs used different attention dropout masks, because only some used the fused "
-            "kernel, or because they differ in the number of GPUs or of micro-batch splits. This adds noise, but "
-            "favours no activation."
-        )
+def _shared_learning_rates(results: Results) -> Iterator[str]:
+    untuned = []
+    for comparison in results.pretraining:
+        runs = runs_of([*comparison.observations, *comparison.baseline_observations])
+        if len({run.recipe.optimizer.lr for run in runs}) == 1 and not results.grids.is_tuned(runs[0]):
+            untuned.append(comparison.setup.model)
+    if untuned:
+        yield f"In {join(dict.fromkeys(untuned))}, the verdicts hold for one learning rate, which was not tuned."
 
 
-def _shared_learning_rates(models: Sequence[Cohort]) -> Iterator[str]:
-    lrs: dict[str, set[float]] = {}
-    for cohort in models:
-        if len(cohort.variants) > 1:
-            recipes = [variant.first.recipe for variant in cohort.variants]
-            lrs.setdefault(recipes[0].name, set()).update(recipe.optimizer.lr for recipe in recipes)
-    shared = {min(of_model) for of_model in lrs.values() if len(of_model) == 1}
-    if shared:
-        listed = join(f"{lr:g}" for lr in sorted(shared))
-        yield (
-            f"Every activation of a model was trained at the same learning rate ({listed}), "
-            "so the verdicts hold for that learning rate. To tune it for each activation, use a study with a grid."
-        )
-
-
-def _unequal_searches(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
-    """Yields a caveat if a variant was tuned over more grid points than the baseline."""
-
-    def points(variant: Variant | None) -> int:
-        if variant is None:
-            return 0
-        return max((choice.points for choice in variant.choices.values()), default=0)
-
-    uneven: dict[tuple[str, str], list[str]] = {}
-    for cohort in compared:
-        name = baseline_in(cohort, baseline)
-        baseline_points = points(cohort.find_variant(name))
-        for variant in cohort.variants:
-            if 0 < baseline_points < points(variant):
-                fewer = f"{name} was tuned over {plural(baseline_points, 'grid point')}"
-                between = fewer, f"{variant.label} over {points(variant)}"
-                uneven.setdefault(between, []).append(f"{cohort.task} of {cohort.name}")
-    for (fewer, more), places in uneven.items():
-        yield (
-            f"On {join(dict.fromkeys(places))}, {fewer} and {more}. These verdicts therefore "
-            "compare the activation together with its tuning budget. Settings were chosen on the selection set, not by "
-            "the reported scores."
-        )
+def _unequal_searches(runs: Sequence[Run], chosen: Sequence[str]) -> Iterator[str]:
+    """Yields a caveat if one activation was fine-tuned over more grid points than another."""
+    uneven: dict[str, list[str]] = {}
+    for cohort in cohorts(runs, chosen):
+        points = {variant.label: choice.points for variant in cohort.variants for choice in variant.choices.values()}
+        if len(set(points.values())) > 1:
+            searches = join(f"{name} over {plural(number, 'grid point')}" for name, number in points.items())
+            uneven.setdefault(searches, []).append(f"{cohort.task} of {cohort.name}")
+    for searches, places in uneven.items():
+        yield f"On {join(places)}, we tuned {searches}. The verdicts compare each activation with its tuning budget."

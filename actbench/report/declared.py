@@ -1,10 +1,12 @@
-"""Reads the formula and the learning-rate multiplier of a run's activation, without executing a user's code."""
+"""Reads an activation's formula, initial values and learning-rate multiplier, without executing a user's code."""
 
 import ast
 from collections.abc import Mapping
 from contextlib import suppress
 from inspect import signature
 from typing import Any, NamedTuple
+
+import numpy as np
 
 from actbench.activations.functions.rational import DENOMINATORS, FORMULA, RAF
 from actbench.activations.registry import get
@@ -37,6 +39,16 @@ def declared_by(run: Run) -> Declared:
             if slot["activation"]["name"].endswith(f":{short_name(name)}") or slot["activation"]["name"] == name:
                 return Declared(slot.get("formula", ""), slot.get("lr_multiplier"))
     return Declared()
+
+
+def initial_coefficients(run: Run) -> dict[str, list[float]]:
+    """Returns the values that the first learnable layer's coefficients started from, by name. Equal values count once.
+
+    Raises BadInput if the run's record of its activations is missing or damaged.
+    """
+    initial = next((slot["initial"] for slot in recorded_slots(run) if slot["initial"]), {})
+    values = {name.removeprefix("module."): np.ravel(numbers).tolist() for name, numbers in initial.items()}
+    return {name: numbers[:1] if len(set(numbers)) == 1 else numbers for name, numbers in values.items()}
 
 
 def _rational_formula(options: Mapping[str, Any]) -> str:

@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 from pydantic import TypeAdapter
 
-from actbench.analysis.comparisons import Comparison, ComparisonSet
 from actbench.analysis.estimates import Interval
 from actbench.analysis.pooling import published_verdict
+from actbench.analysis.results import Results, run_of
+from actbench.analysis.rows import Comparison
 from actbench.analysis.verdicts import in_words
 from actbench.report.numbers import fixed, millions
 from actbench.report.spelling import spelled
@@ -34,7 +35,7 @@ class Model(NamedTuple):
     in_size_series: bool  # it belongs to our sweep over model size
 
     def is_like(self, comparison: Comparison) -> bool:
-        recipe = comparison.variant.first.recipe
+        recipe = run_of(comparison.observations).recipe
         shape = recipe.model.n_layers, recipe.model.d_model, recipe.batch.length
         return (shape, recipe.optimizer.kind) == (self.shape, self.optimizer)
 
@@ -57,11 +58,8 @@ class ClaimEvidence(NamedTuple):
     paper: Published | None
 
     def is_tested_by(self, comparison: Comparison) -> bool:
-        """Whether the comparison has this claim's activations and model family, and a difference from long runs."""
-        difference = comparison.difference
-        if comparison.partner is None or difference is None or difference.mean is None or comparison.is_short_run:
-            return False
-        tested = comparison.variant.label, comparison.partner.label, comparison.variant.first.recipe.model.family
+        """Whether the comparison has this claim's activations and model family."""
+        tested = comparison.activation, comparison.against, run_of(comparison.observations).recipe.model.family
         return tested == (self.activation, self.against, self.family)
 
 
@@ -71,23 +69,28 @@ def our_evidence() -> list[ClaimEvidence]:
     return TypeAdapter(list[ClaimEvidence]).validate_json(files("actbench.report").joinpath(FILE).read_bytes())
 
 
-def evidence_table(comparison_set: ComparisonSet) -> Table:
+def long_comparisons(results: Results) -> list[Comparison]:
+    """Returns the differences in validation loss, without the early results of short runs."""
+    return [each for each in results.pretraining if each.mean is not None and not each.is_early]
+
+
+def evidence_table(results: Results) -> Table:
     """Returns a row for each of the study's comparisons, next to our result for the same model.
 
     A note gives the results of our largest models.
     """
     rows, largest = [], []
     for evidence in our_evidence():
-        for comparison in filter(evidence.is_tested_by, comparison_set.pretraining):
-            yours, name = comparison.difference, spelled(evidence.activation)
-            assert yours is not None and yours.mean is not None
+        for comparison in filter(evidence.is_tested_by, long_comparisons(results)):
+            name = spelled(evidence.activation)
+            assert comparison.mean is not None
             alike = next((model for model in evidence.models if model.is_like(comparison)), None)
             rows.append(
                 {
                     "difference": f"{name}−{spelled(evidence.against)}",
-                    "yours": _cell(yours.mean, yours.interval),
+                    "yours": _cell(comparison.mean, comparison.interval),
                     "ours": alike and _cell(alike.mean, alike.interval),
-                    "runs": comparison.variant.ids,
+                    "runs": comparison.run_ids,
                 }
             )
             top = evidence.models[-1]

@@ -1,34 +1,36 @@
 """Writes the methods paragraph of a paper from the runs, as Markdown and as LaTeX.
 
-A cohort is a group of runs that differ only in activation and seeds. A variant is a cohort's runs with one activation.
-Each model in the paragraph is one cohort.
+Its account of the statistical tests is read from the comparisons, so it cannot disagree with the tables.
 """
 
 import math
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from html import escape
 from pathlib import PurePath
-from typing import NamedTuple
+from statistics import fmean
+from typing import Any, NamedTuple
 
-from actbench.analysis.cohorts import Cohort, Variant, grouped
-from actbench.analysis.comparisons import Comparison, ComparisonSet
-from actbench.analysis.labels import activation_label
+from actbench.analysis.cohorts import grouped, size_with_gelu
+from actbench.analysis.observe import epochs_of
+from actbench.analysis.results import Results
+from actbench.analysis.rows import Comparison, finished
 from actbench.analysis.tuning import is_extrapolated
 from actbench.config.optimizer import COEFFICIENT_LR_KEY, LR_KEY
-from actbench.config.placement import short_name
+from actbench.config.placement import has_custom_block, short_name
 from actbench.config.schema import GptSection
-from actbench.report.declared import declared_by, returned_expression
-from actbench.report.findings import corpus_in_words
+from actbench.errors import BadInput
+from actbench.report.declared import declared_by, initial_coefficients, returned_expression
 from actbench.report.numbers import count, join, millions, plural, value_range
-from actbench.report.quantities import WORDINGS
-from actbench.report.spelling import spelled
-from actbench.report.tables.grids import recipes_with_tuned_lr
+from actbench.report.quantities import measured, task_marks
+from actbench.report.spelling import spelled, task_title
 from actbench.report.tables.latex import latex
-from actbench.report.tables.scores import marked_task_titles
-from actbench.report.tables.setup import TOKENIZERS, coefficient_settings
+from actbench.report.tables.setup import TOKENIZERS, coefficient_settings, corpus_in_words
 from actbench.report.tables.table import markdown, value_at
 from actbench.store import Run
 
+MAX_COEFFICIENTS = 12  # a parameter with more values is described by their mean
 PREAMBLE = "% \\usepackage{amsmath}\n"
 
 
@@ -58,60 +60,85 @@ class Methods(NamedTuple):
     def to_latex(self) -> str:
         return PREAMBLE + self._written(latex, r"\texttt{{{}}}", escapes_code=True)
 
-    def _written(self, escape: Callable[[str], str], code: str, *, escapes_code: bool = False) -> str:
+    def to_html(self) -> str:
+        """The page has no renderer for mathematics, so it shows a formula as its LaTeX source."""
+        parts = [
+            escape(each) if isinstance(each, str) else f"<code>{escape(each.source)}</code>" for each in self.segments
+        ]
+        return "".join(parts)
+
+    def _written(self, escaped: Callable[[str], str], code: str, *, escapes_code: bool = False) -> str:
         text = ""
         for segment in self.segments:
             if isinstance(segment, Formula):
                 text += f"${segment.source}$"
             elif isinstance(segment, Code):
-                text += code.format(escape(segment.source) if escapes_code else segment.source)
+                text += code.format(escaped(segment.source) if escapes_code else segment.source)
             else:
-                text += " " * segment.startswith(" ") + escape(segment) + " " * segment.endswith(" ")
+                text += " " * segment.startswith(" ") + escaped(segment) + " " * segment.endswith(" ")
         return text.strip() + "\n"
 
 
-def methods(comparison_set: ComparisonSet, grids: Sequence[Sequence[Run]], keys: Sequence[str] = ()) -> Methods | None:
-    """Returns the methods paragraph, or None if the study has no pre-training runs.
+class Model(NamedTuple):
+    """A model's name and, for each of its activations, one run and the tuning runs. The baseline comes first."""
 
-    `grids` holds the tuning runs of each grid search, and `keys` are the keys that the searches vary.
-    """
-    compared = [each.cohort for each in comparison_set.pretraining if each.finding and not each.is_short_run]
-    models = list(dict.fromkeys(compared or [each.cohort for each in comparison_set.pretraining]))
+    name: str
+    runs: Mapping[str, Run]
+    grids: Mapping[str, Sequence[Run]]
+
+    @property
+    def first(self) -> Run:
+        return next(iter(self.runs.values()))
+
+    @property
+    def tried_lrs(self) -> set[float]:
+        return {run.recipe.optimizer.lr for grid in self.grids.values() for run in grid}
+
+
+def methods(results: Results) -> Methods | None:
+    """Returns the methods paragraph, or None if the study has no pre-training runs."""
+    compared = {each.setup for each in results.pretraining if not each.is_early}
+    models = []
+    for setup in [setup for setup in results.models if setup in compared] or results.models:
+        runs = {label: of_label[0] for label, of_label in results.finished_runs(setup).items()}
+        models.append(Model(setup.model, runs, results.grids_of(setup)))
     if not models:
         return None
     sentences = [
         *_for_each(models, _architecture),
+        *_for_each(models, _length),
         *_for_each(models, _data),
+        *_removed_copies(models),
         *_for_each(models, _optimizer),
-        *_tuning(models, grids),
-        *_tuning_of_other_keys(grids, keys),
+        *_tuning(models, list(results.grids.grids.values())),
+        *_tuning_of_other_keys(models, results.chosen),
         *_coefficients(models),
-        *_pairing(comparison_set, models),
-        *_downstream(comparison_set, models),
-        *_test(comparison_set, models),
+        *_initial_values(models),
+        *_downstream(results),
+        *_tests(results.comparisons),
     ]
-    return Methods([*_activations(comparison_set, models), *(f" {sentence}" for sentence in sentences)])
+    return Methods([*_activations(results, models), *(f" {sentence}" for sentence in sentences)])
 
 
-def _activations(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[Segment]:
-    variants = [variant for model in models for variant in model.variants]
-    labels = dict.fromkeys(spelled(variant.label) for variant in variants)
-    baselines = dict.fromkeys(spelled(each.variant.label) for each in comparison_set.pretraining if each.is_baseline)
+def _activations(results: Results, models: Sequence[Model]) -> Iterator[Segment]:
+    labelled = [(spelled(label), run) for model in models for label, run in model.runs.items()]
+    labels = dict.fromkeys(label for label, _ in labelled)
+    baselines = dict.fromkeys(spelled(label) for setup in results.models if (label := results.baselines[setup]))
     others = [label for label in labels if label not in baselines]
     yield f"We compare {join(others)} with {join(baselines)}." if others and baselines else f"We train {join(labels)}."
     names_gate = False
-    for name, (variant, *_) in grouped(variants, lambda each: short_name(each.first.activation)).items():
-        if not variant.first.recipe.model.has_feed_forward:
+    for name, (run, *_) in grouped((run for _, run in labelled), lambda run: short_name(run.activation)).items():
+        if not run.recipe.model.has_feed_forward:
             continue
-        if formula := declared_by(variant.first).formula:
+        if formula := declared_by(run).formula:
             yield from (f" {spelled(name)} is ", Formula(formula), ".")
             names_gate |= {"g", "v"} <= set(re.findall("[a-zA-Z]+", formula))
-        elif expression := returned_expression(variant.first):
+        elif expression := returned_expression(run):
             yield from (f" {name} computes ", Code(expression), ".")
     if names_gate:
         yield from (" The gate ", Formula("g"), " and the value ", Formula("v"), " are two projections of the input.")
-    if resized := dict.fromkeys(spelled(each.label) for each in variants if _has_another_width(each.first)):
-        gap = max(abs(each.parameters / model.parameters - 1) for model in models for each in model.variants)
+    if resized := dict.fromkeys(label for label, run in labelled if _has_another_width(run)):
+        gap = max(abs(run.info["model"]["parameters"] / size_with_gelu(run) - 1) for _, run in labelled)
         yield f" With {join(resized)}, we adjust the feed-forward width to match the baseline's parameter count."
         yield f" Within a model, the parameter counts differ by at most {math.ceil(1000 * gap) / 10:g}%."
 
@@ -120,9 +147,9 @@ def _has_another_width(run: Run) -> bool:
     return run.info["model"].get("d_ff", 0) not in (0, run.recipe.model.d_ff)
 
 
-def _for_each(models: Sequence[Cohort], describe: Callable[[Run], str]) -> Iterator[str]:
+def _for_each(models: Sequence[Model], describe: Callable[[Run], str]) -> Iterator[str]:
     """Yields a sentence for each distinct description. Models with the same description share a sentence."""
-    by_description = grouped(models, lambda model: describe(model.variants[0].first))
+    by_description = grouped(models, lambda model: describe(model.first))
     for description, alike in by_description.items():
         subject = f"The model {alike[0].name}" if len(alike) == 1 else f"Each of {join(each.name for each in alike)}"
         if len(by_description) == 1:
@@ -141,17 +168,38 @@ def _architecture(run: Run) -> str:
     return f"is {kind} ({shape}, {millions(run.info['model']['parameters'])} parameters)"
 
 
+def _length(run: Run) -> str:
+    recipe, epochs = run.recipe, epochs_of(run)
+    if recipe.budget.minutes:
+        return f"is trained for {recipe.budget.minutes:g} minutes, in batches of {recipe.batch.sequences:,} sequences"
+    steps = f"{plural(run.summary['steps'], 'step')} of {recipe.batch.sequences:,} × {recipe.batch.length:,} tokens"
+    repeats = f", {epochs:.3g} epochs" if epochs and epochs > 1 else ""
+    return f"is trained on {count(run.summary['tokens'])} tokens ({steps}{repeats})"
+
+
 def _data(run: Run) -> str:
     recipe = run.recipe
     objective = "masked language modelling" if recipe.model.family == "bert" else "next-token prediction"
-    length = f"{count(run.summary['tokens'])} tokens ({plural(run.summary['steps'], 'step')}"
-    length += f" of {recipe.batch.sequences:,} sequences of {recipe.batch.length:,} tokens)"
-    if recipe.budget.minutes:
-        length = f"{recipe.budget.minutes:g} minutes, in batches of {recipe.batch.sequences:,} sequences"
     vocabulary = run.info["data"].get("vocabulary_size", recipe.tokenizer.vocab_size)
     tokenizer = PurePath(recipe.tokenizer.file).name if recipe.tokenizer.file else TOKENIZERS[recipe.tokenizer.kind]
-    corpus = corpus_in_words(recipe.corpus)
-    return f"is trained by {objective} for {length} on {corpus}, with a vocabulary of {vocabulary:,} ({tokenizer})"
+    return f"learns {objective} on {corpus_in_words(recipe.corpus)}, with a vocabulary of {vocabulary:,} ({tokenizer})"
+
+
+def _removed_copies(models: Sequence[Model]) -> Iterator[str]:
+    """Says what was left out because a held-out document had a copy in the training data."""
+    sentences = []
+    for model in models:
+        data: Mapping[str, Any] = model.first.info["data"]
+        sets = {f"the validation set {name}": facts for name, facts in data.get("validation_sets", {}).items()}
+        for name, facts in {"the validation data": data, **sets}.items():
+            if (copies := facts.get("copies", {})).get("documents"):
+                removed = {
+                    f"{copies['training_bytes']:,} bytes of the training data": copies["training_bytes"],
+                    f"{copies['validation_tokens']:,} tokens of {name}": copies["validation_tokens"],
+                }
+                found = f"{plural(copies['documents'], 'held-out document')} had a copy in the training data"
+                sentences.append(f"{found}, so we left out {join(filter(removed.get, removed))}.")
+    yield from dict.fromkeys(sentences)
 
 
 def _optimizer(run: Run) -> str:
@@ -174,128 +222,129 @@ def _optimizer(run: Run) -> str:
     return f"uses {name} ({', '.join(settings)}) in {run.info['hardware']['precision']}, with {decay}"
 
 
-def _coefficients(models: Sequence[Cohort]) -> Iterator[str]:
+def _coefficients(models: Sequence[Model]) -> Iterator[str]:
     """Yields sentences on how the activations' own parameters are trained, if they have any."""
     places: dict[str, dict[str, list[str]]] = {}  # description -> activation -> models
     for model in models:
-        for variant in model.variants:
-            lr, schedule = coefficient_settings(variant.first).values()
+        for label, run in model.runs.items():
+            lr, schedule = coefficient_settings(run).values()
             if isinstance(lr, float):
                 description = f"have a {'constant' if schedule == 'constant' else 'peak'} learning rate of {lr:g}"
             elif lr == "frozen":
                 description = "are frozen"
             else:
                 continue
-            places.setdefault(description, {}).setdefault(spelled(variant.label), []).append(model.name)
+            places.setdefault(description, {}).setdefault(spelled(label), []).append(model.name)
     for description, models_of in places.items():
-        where = {label: f" in {join(names)}" if len(models) > 1 else "" for label, names in models_of.items()}
+        where = {label: f" in {join(names)}" if len(names) < len(models) else "" for label, names in models_of.items()}
         subjects = [f"of {join(labels)}{place}" for place, labels in grouped(where, where.__getitem__).items()]
         yield f"The coefficients {' and '.join(subjects)} {description}."
 
 
-def _range_of_lrs(runs: Sequence[Run]) -> str:
-    lrs = [run.recipe.optimizer.lr for run in runs]
-    return f"from {min(lrs):g} to {max(lrs):g}"
+def _initial_values(models: Sequence[Model]) -> Iterator[str]:
+    def shown(values: Sequence[float]) -> str:
+        if len(values) > MAX_COEFFICIENTS:
+            return f"{fmean(values):.4g} on average"
+        listed = ", ".join(f"{value:.4g}" for value in values)
+        return listed if len(values) == 1 else f"({listed})"
+
+    sentences = []
+    for model in models:
+        for label, run in model.runs.items():
+            with suppress(BadInput):  # the figure of the learned activations reports a damaged record
+                if not has_custom_block(run.recipe.model) and (initial := initial_coefficients(run)):
+                    values = join(f"{name} = {shown(numbers)}" for name, numbers in initial.items())
+                    sentences.append(f"In the first layer, {spelled(label)} starts at {values}.")
+    yield from dict.fromkeys(sentences)
 
 
-def _tuning(models: Sequence[Cohort], grids: Sequence[Sequence[Run]]) -> Iterator[str]:
-    tried = grouped((run for grid in grids for run in grid), lambda run: run.recipe.name)
-    with_tuned_lr = recipes_with_tuned_lr(grids)
-    tuned = [model for model in models if model.runs[0].recipe.name in with_tuned_lr]
-    untuned = [model for model in models if model.runs[0].recipe.name not in with_tuned_lr]
+def _tuning(models: Sequence[Model], grids: Sequence[Sequence[Run]]) -> Iterator[str]:
+    tuned = [model for model in models if len(model.tried_lrs) > 1]
     if tuned:
-        runs = [run for model in tuned for run in tried[model.runs[0].recipe.name]]
-        ranges = grouped(tuned, lambda model: _range_of_lrs(tried[model.runs[0].recipe.name]))
+        ranges = grouped(tuned, lambda model: f"from {min(model.tried_lrs):g} to {max(model.tried_lrs):g}")
         spans = [f"{span} in {join(model.name for model in group)}" for span, group in ranges.items()]
-        where = f"In {join(model.name for model in tuned)}, we" if untuned else "We"
+        where = f"In {join(model.name for model in tuned)}, we" if len(tuned) < len(models) else "We"
         yield (
             f"{where} tune the peak learning rate of each activation by validation loss on a separate seed, "
             f"over a grid {', and '.join(spans if len(spans) > 1 else ranges)}."
         )
-        points = {(run.recipe.name, activation_label(run.recipe.model), run.recipe.optimizer.lr) for run in runs}
-        used = [variant.first.recipe for model in tuned for variant in model.variants]
-        if any((each.name, activation_label(each.model), each.optimizer.lr) not in points for each in used):
-            yield (
-                "We then use the learning rate at the minimum of the parabola through the best grid point and its two "
-                "neighbours."
-            )
-    for model in untuned:
-        lrs = {variant.first.recipe.optimizer.lr for variant in model.variants}
-        if all(is_extrapolated(variant.first, grids) for variant in model.variants):
-            yield f"For {model.name}, each learning rate is extrapolated from the smaller models, by a power law."
-        elif len(lrs) == 1:
-            yield f"In {model.name}, every activation has the peak learning rate {min(lrs):g}."
-        else:
-            yield f"In {model.name}, the peak learning rates are {_by_activation(model.variants)}."
+        if any(
+            model.runs[label].recipe.optimizer.lr not in model.tried_lrs for model in tuned for label in model.grids
+        ):
+            yield "We then train at the minimum of the parabola through the best grid point and its two neighbours."
+
+    def learning_rates(model: Model) -> str:
+        lrs = {label: run.recipe.optimizer.lr for label, run in model.runs.items()}
+        if all(is_extrapolated(run, grids) for run in model.runs.values()):
+            return "each learning rate is extrapolated from the smaller models, by a power law"
+        if len(set(lrs.values())) == 1:
+            return f"every activation has the peak learning rate {model.first.recipe.optimizer.lr:g}"
+        return f"the peak learning rates are {join(f'{lr:g} ({spelled(label)})' for label, lr in lrs.items())}"
+
+    for description, alike in grouped([model for model in models if model not in tuned], learning_rates).items():
+        yield f"In {join(model.name for model in alike)}, {description}."
 
 
-def _tuning_of_other_keys(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Iterator[str]:
+def _tuning_of_other_keys(models: Sequence[Model], keys: Sequence[str]) -> Iterator[str]:
     for key in keys:
         if "." not in key or key == LR_KEY:  # settings of fine-tuning have no dot
             continue
         labels: dict[str, None] = {}
         values: dict[str, None] = {}
-        for grid in grids:
+        for label, grid in (item for model in models for item in model.grids.items()):
             tried = dict.fromkeys(str(value_at(run.info["recipe"], key)) for run in grid)
             if len(tried) > 1:
-                labels[spelled(activation_label(grid[0].recipe.model))] = None
+                labels[spelled(label)] = None
                 values |= tried
         if labels:
             setting = "the learning rate of the coefficients" if key == COEFFICIENT_LR_KEY else key
             yield f"For {join(labels)}, we tune {setting} on a separate seed, over the values {join(values)}."
 
 
-def _by_activation(variants: Sequence[Variant]) -> str:
-    return join(f"{each.first.recipe.optimizer.lr:g} ({spelled(each.label)})" for each in variants)
-
-
-def _pairing(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
-    seeds = value_range([len(variant.runs) for model in models for variant in model.variants])
-    yield (
-        f"Each activation is trained with {seeds} {'seed' if seeds == '1' else 'seeds'}. Runs with the same seed form "
-        "a pair: they see the same batches, and weights of the same shape are initialised identically."
-    )
-    failed = [run for run in comparison_set.unfinished if run.kind == "pretrain" and run.status == "failed"]
-    if failed:
-        labels = join(dict.fromkeys(spelled(activation_label(run.recipe.model)) for run in failed))
-        yield f"We do not test activations that have a failed run ({plural(len(failed), 'run')} failed, with {labels})."
-
-
-def _downstream(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
-    hashes = {model.model_hash for model in models}
-    suites = [suite for suite in comparison_set.suites if suite.model_hash in hashes and suite.quantity == "score"]
-    descriptions: dict[str, list[str]] = {}
-    for suite in suites:
-        tasks = join(marked_task_titles(suite))
-        description = f"evaluate {{}} zero-shot on {tasks.replace('{', '{{').replace('}', '}}')}"
-        if suite.measure == "finetune":
-            n_seeds = len({seeds for seeds in suite.rows[0].runs if seeds[0] == suite.rows[0].first.seed})
-            examples = f"{suite.key.train_size} training examples per task and {plural(n_seeds, 'fine-tuning seed')}"
-            description = description.replace("evaluate {} zero-shot", "fine-tune {}") + f", with {examples}"
-        descriptions.setdefault(description, []).append(suite.model)
-    for description, names in descriptions.items():
-        yield f"We {description.format('each run of ' + join(names) if len(names) < len(models) else 'each run')}."
-    if suites:
+def _downstream(results: Results) -> Iterator[str]:
+    scored = [each for each in results.sides if each.metric.name == "score" and each.kind in ("finetune", "zero-shot")]
+    sentences = []
+    for suite, setups in grouped([setup for setup in scored if not setup.tasks], lambda setup: setup.suite).items():
+        if suite is None:
+            continue
+        titles = []
+        for setup in setups:
+            marks = task_marks(results.first_run(setup))
+            titles.append(f"{task_title(setup.task)} ({', '.join(marks)})" if marks else task_title(setup.task))
+        if setups[0].kind == "zero-shot":
+            sentences.append(f"We evaluate each run of {suite.model} zero-shot on {join(titles)}.")
+            continue
+        side = next(filter(None, map(finished, results.sides[setups[0]].values())))
+        n_seeds = plural(sum(each.seed == side[0].seed for each in side), "fine-tuning seed")
+        examples = f"{suite.train_size} training examples per task and {n_seeds}"
+        sentences.append(f"We fine-tune each run of {suite.model} on {join(titles)}, with {examples}.")
+    if sentences:
+        yield from dict.fromkeys(sentences)
+        if searched := [key for key in results.chosen if "." not in key]:  # keys of a recipe have a dot
+            yield f"For each pre-trained model and task, we choose {join(searched)} on the selection set."
         yield "Scores are averaged within each pre-training seed before they are tested."
 
 
-def _test(comparison_set: ComparisonSet, models: Sequence[Cohort]) -> Iterator[str]:
-    tested = [each for each in comparison_set.with_derived if each.finding]
-    if not tested:
-        return
-    yield (
-        "We report the loss on held-out documents at the end of training. Differences are tested with two-sided paired "
-        "t-tests over the seeds at the 5% level, with Holm's correction for the comparisons within each model and "
-        "metric, and the 95% confidence intervals are widened to agree with the corrected tests."
-    )
-    claimed = dict.fromkeys(_subject(each) for each in tested if comparison_set.claim_of(each))
-    if len(claimed) == 1:
-        yield f"Our hypothesis on {join(claimed)} was stated before the runs, and is tested without correction."
-    elif claimed:
-        yield f"Our hypotheses on {join(claimed)} were stated before the runs, and each is tested without correction."
-
-
-def _subject(comparison: Comparison) -> str:
-    """Names what a hypothesis is about, as in "the loss of RAF in bert"."""
-    cohort = comparison.cohort
-    return f"the {WORDINGS[cohort.quantity].noun} of {spelled(comparison.variant.label)} in {cohort.model}"
+def _tests(comparisons: Sequence[Comparison]) -> Iterator[str]:
+    """Describes the tests that were made, and their correction for multiple comparisons."""
+    compared = [each for each in comparisons if each.role != "control"]
+    tested = [each for each in compared if each.has_verdict]
+    if tested:
+        yield (
+            f"We test the differences at the end of training with two-sided paired t-tests over "
+            f"{value_range([each.pairs for each in tested])} seeds, at the 5% level. Runs with the same seed see the "
+            "same batches, and their weights of the same shape are initialised identically."
+        )
+    for claim, *_ in grouped([each for each in tested if each.is_preregistered], lambda each: each.family).values():
+        correction = (
+            f"with Holm's correction for its {claim.tests} comparisons" if claim.tests > 1 else "without correction"
+        )
+        subject = f"the {measured(claim.setup)} of {spelled(claim.activation)}"
+        yield f"Our hypothesis on {subject} was stated before the runs, and is tested {correction}."
+    if sizes := [each.tests for each in tested if each.tests > 1 and not each.is_preregistered]:
+        others = "other " if any(each.is_preregistered for each in tested) else ""
+        yield f"The {others}tests have Holm's correction within each model and metric ({value_range(sizes)} tests)."
+    if any(each.tests > 1 for each in tested):
+        yield "The 95% confidence intervals are widened to agree with the corrected tests."
+    if n_withheld := len(compared) - len(tested):
+        yield f"We give no verdict on {n_withheld} of {plural(len(compared), 'comparison')}; the tables say why."

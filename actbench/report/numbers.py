@@ -8,7 +8,7 @@ from statistics import fmean, stdev
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
 if TYPE_CHECKING:
-    from actbench.analysis.statistics import Difference
+    from actbench.analysis.rows import Comparison
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
 SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more than MAX_DIGITS decimals is rounding error, shown as zero
@@ -115,13 +115,6 @@ def with_equal_digits(column: Sequence[str]) -> list[str]:
     return cells
 
 
-def with_mark(cell: str, mark: str) -> str:
-    """Appends a mark, such as a dagger. A `Rounded` cell keeps its type, so its column can still reformat it."""
-    if isinstance(cell, Rounded):
-        return Rounded.of(cell.template + mark, cell.numbers, cell.usual, cell.digits, cell.sign)
-    return cell + mark
-
-
 def significant(value: float, digits: int, sign: str = "") -> str:
     """Formats a number with `digits` decimals, or with more if it would otherwise look like zero."""
     return Rounded.of("{}", [value], digits, digits_for([value], digits), sign)
@@ -158,16 +151,11 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
     return Rounded.of("{} [{}, {}]", [value, *ends], digits, digits_for(ends, digits), sign)
 
 
-def difference_cell(difference: Difference | None, digits: int = 3) -> str:
-    """Formats a difference with its corrected interval, as in "−0.021 [−0.031, −0.011]"."""
+def difference_cell(difference: Comparison | None, digits: int = 3) -> str:
+    """Formats a comparison's difference with its corrected interval, as in "−0.021 [−0.031, −0.011]"."""
     if difference is None:
         return NOTHING
     return with_interval(difference.mean, difference.interval, digits, "+")
-
-
-def interval(ends: Sequence[float], digits: int) -> str:
-    """Formats an interval, as in "[−0.031, −0.011]"."""
-    return Rounded.of("[{}, {}]", ends, digits, digits_for(ends, digits), "+")
 
 
 def p_value(value: float) -> str:
@@ -187,12 +175,6 @@ def millions(parameters: float) -> str:
     """Formats a model's size with two digits, as in "0.43 M" or "110 M"."""
     rounded = float(f"{parameters / 1e6:.2g}")
     return f"{rounded:,g} M"
-
-
-def other_size(parameters_ratio: float | None) -> str:
-    """Formats the ratio of two models' sizes, as in "68.0% more parameters"."""
-    excess = (parameters_ratio or 1) - 1
-    return f"{100 * abs(excess):.1f}% {'more' if excess > 0 else 'fewer'} parameters"
 
 
 def value_range(values: Sequence[float], show: Callable[[float], str] = count) -> str:

@@ -1,4 +1,4 @@
-// The light/dark theme switch, table sorting, and the loss curves (one uPlot chart per model).
+// The light/dark theme switch, and table sorting.
 (() => {
   "use strict";
 
@@ -36,47 +36,5 @@
   }
   for (const button of document.querySelectorAll("th button")) {
     button.addEventListener("click", () => sort(button.closest("table"), button.parentElement));
-  }
-
-  function draw(box, data, kind, log) {
-    box.replaceChildren();
-    const [steps] = data[kind];
-    if (!steps) return null; // no loss of this kind was logged
-    const means = data.lines.filter((line, place) => line.of === place).length;
-    const dots = kind === "validation" && data.few_validations; // too few points to draw a curve
-    const series = data.lines.map(({ label, colour }, place) => ({
-      label, stroke: colour, width: place < means ? 2.2 : 0.6, class: place < means ? null : "seed", spanGaps: true, value: (_, loss) => loss?.toFixed(4) ?? "–",
-      points: { show: dots, fill: colour, size: place < means ? 9 : 3 }, ...(dots && { paths: () => null }),
-    }));
-    const chart = new uPlot({
-      width: box.clientWidth, height: 380,
-      scales: { x: { time: false }, y: { distr: log ? 3 : 1 } },
-      axes: [{ label: "step" }, { label: "loss (nats per token)", size: 60, filter: (_, ticks) => ticks }],
-      series: [{ label: "step" }, ...series],
-      // Toggling an activation's mean toggles its seeds too.
-      hooks: { setSeries: [(_, place, { show }) => {
-        if (show === undefined || place > means) return;
-        data.lines.forEach(({ of }, line) => { if (line >= means && of === place - 1) chart.setSeries(line + 1, { show }, false); });
-      }] },
-    }, data[kind], box);
-    chart.setScale("x", { min: steps.at(-1) / 5, max: steps.at(-1) }); // the initial drop would dwarf all differences
-    return chart;
-  }
-
-  for (const losses of document.querySelectorAll(".losses")) {
-    const data = JSON.parse(losses.querySelector("script").textContent);
-    const [box, train, log] = [".plot", "[name=train]", "[name=log]"].map((name) => losses.querySelector(name));
-    let chart;
-    const redraw = () => { chart = draw(box, data, train.checked ? "train" : "validation", log.checked); };
-    redraw();
-    for (const choice of [train, log]) choice.addEventListener("change", redraw);
-    new ResizeObserver(() => chart?.setSize({ width: box.clientWidth, height: 380 })).observe(box);
-    box.addEventListener("keydown", ({ key }) => {
-      const move = { ArrowLeft: -1, ArrowRight: 1 }[key];
-      if (!move || !chart) return;
-      const [first, last] = chart.series[0].idxs; // the visible range
-      const place = Math.max(first, Math.min(last, (chart.cursor.idx ?? first - move) + move));
-      chart.setCursor({ left: chart.valToPos(chart.data[0][place], "x"), top: 20 });
-    });
   }
 })();

@@ -1,17 +1,11 @@
-"""The names that a report uses for each quantity, and the report's sentences on control models.
+"""The names and number formats that reports use for metrics, tasks and training lengths."""
 
-A control is the baseline model trained for less time. A metric that cannot distinguish the two gets no verdict.
-"""
-
-from collections.abc import Sequence
 from typing import NamedTuple
 
-from actbench.analysis.comparisons import Comparison
-from actbench.analysis.controls import ControlTest
-from actbench.analysis.quantities import BETTER, Quantity
-from actbench.analysis.suites import TEXTS, TITLES, ZERO_SHOT
-from actbench.analysis.verdicts import ENOUGH_PAIRS
-from actbench.report.numbers import LOSS, SCORE, NumberFormat, difference_cell, plural
+from actbench.analysis.rows import Metric, Setup
+from actbench.analysis.suites import TITLES
+from actbench.report.numbers import LOSS, SCORE, NumberFormat
+from actbench.store import Run
 
 
 class Wording(NamedTuple):
@@ -25,7 +19,7 @@ class Wording(NamedTuple):
 
 RANK = NumberFormat("", 3, 0)
 OF_RANK = "The effective rank (Roy & Vetterli 2007) is averaged over the layers, and is not corrected for shape."
-WORDINGS: dict[Quantity, Wording] = {
+WORDINGS: dict[str, Wording] = {
     "loss": Wording("loss", "loss in nats; lower is better", LOSS),
     "score": Wording("score", "scores in percent", SCORE),
     "bits_per_byte": Wording(
@@ -60,30 +54,40 @@ WORDINGS: dict[Quantity, Wording] = {
 }
 
 
-def measured(quantity: Quantity, subject: str | None) -> str:
-    """Names a quantity on a task, a corpus or a mean over several, as in "score on sciq"."""
-    noun = WORDINGS[quantity].noun
-    if subject is None:
-        return "validation loss" if quantity == "loss" else noun
-    return f"mean {noun} on {TITLES[subject]}" if subject in (TEXTS, ZERO_SHOT) else f"{noun} on {subject}"
+def wording_of(metric: Metric) -> Wording:
+    """Returns the wording of one of our metrics, or a plain one for a metric of another trainer."""
+    return WORDINGS.get(metric.name) or Wording(metric.name, metric.name, NumberFormat(metric.unit, LOSS.digits, 0))
 
 
-def control_result(test: ControlTest) -> str:
-    """Describes how the control differs from the baseline. That decides whether the metric gets a verdict."""
-    difference, scale = test.difference, WORDINGS[test.quantity].scale
-    if difference.pairs < ENOUGH_PAIRS:
-        return f"the control {test.model} has {plural(difference.pairs, 'paired seed')}, but needs {ENOUGH_PAIRS}"
-    how = "significantly" if test.is_passed else "not significantly"
-    relation = "worse than" if test.quantity in BETTER else "different from"
-    amount = scale.with_unit(difference_cell(difference, scale.digits))
-    return f"the control {test.model} is {how} {relation} the baseline: {amount}"
+def measured(setup: Setup) -> str:
+    """Names what a set-up measures, as in "validation loss", "score on sciq" or "mean score on GLUE"."""
+    noun = wording_of(setup.metric).noun
+    if setup.tasks:
+        return f"mean {noun} on {TITLES.get(setup.task, 'its tasks')}"
+    if setup.task:
+        return f"{noun} on {setup.task}"
+    return "validation loss" if setup.metric.name == "loss" else noun
 
 
-def control_notes(comparisons: Sequence[Comparison]) -> list[str]:
-    """Returns a note for each metric that has no verdict because it fails its control."""
-    notes = []
-    for comparison in comparisons:
-        if comparison.control and comparison.fails_control:
-            what = measured(comparison.cohort.quantity, comparison.cohort.subject)
-            notes.append(f"The {what} gives no verdict, since {control_result(comparison.control)}.")
-    return list(dict.fromkeys(notes))
+def marked_task(run: Run) -> str:
+    """Returns the run's task, as in "rte" or "qqp (subset)"."""
+    marks = task_marks(run)
+    return f"{run.task} ({', '.join(marks)})" if marks else str(run.task)
+
+
+def task_marks(run: Run) -> list[str]:
+    """Returns the qualifiers that follow a task's name: "stand-in" (synthetic data), "subset" or "N-shot"."""
+    if run.task is None:
+        return []
+    data = run.info["data"]
+    shots = data.get("shots")
+    marks = {"stand-in": run.info["task"]["stand_in"], "subset": data.get("subset"), f"{shots}-shot": shots}
+    return [mark for mark, applies in marks.items() if applies]
+
+
+def tokens_per_parameter(run: Run) -> float | None:
+    """Returns the pre-training tokens per parameter of the run's model; None if it was trained elsewhere."""
+    pretraining = run.pretraining
+    if pretraining.kind != "pretrain" or not pretraining.summary.get("tokens"):
+        return None
+    return pretraining.summary["tokens"] / pretraining.info["model"]["parameters"]

@@ -12,7 +12,7 @@ from functools import reduce
 from pathlib import Path
 from typing import Any
 
-from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.verdicts import FEWEST_SEEDS
 from actbench.config import Recipe
 from actbench.config.placement import as_named_in_runs
 from actbench.config.reading import yaml_source
@@ -100,8 +100,8 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     recipes = [[job.recipe for job in experiment] for experiment in jobs]
     study = _with_names_of_runs(study, {recipe.model.activation_name for recipe in itertools.chain(*recipes)})
     n_seeds = len({recipe.seed for recipe in itertools.chain(*recipes)})
-    if study.exchange_rate and n_seeds < ENOUGH_PAIRS:
-        warnings.append(f"exchange_rate gives no estimate with fewer than {ENOUGH_PAIRS} seeds")
+    if study.exchange_rate and n_seeds < FEWEST_SEEDS:
+        warnings.append(f"exchange_rate gives no estimate with fewer than {FEWEST_SEEDS} seeds")
     for key, message, hint in (
         *_pooling_problems(study, jobs),
         *study_problems(study, recipes, is_complete=not problems),

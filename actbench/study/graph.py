@@ -15,11 +15,10 @@ from glob import glob
 from itertools import cycle, islice
 from pathlib import Path
 
-from actbench.analysis.claims import PlannedMean
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.learning_rates import extrapolated_lr
+from actbench.analysis.plan import PlannedMean
 from actbench.config import Recipe
 from actbench.config.placement import activation_in_label, as_label, short_name
 from actbench.config.sizes import size_independent_key
@@ -99,10 +98,6 @@ class Graph:
     def compared(self, runs: Iterable[Run]) -> list[Run]:
         """Returns the runs that take part in comparisons: all but tuning runs and the baseline's shorter runs."""
         return [run for run in runs if run.id not in self.tuning_ids and run.id not in self.shorter_ids]
-
-    def shorter_runs(self) -> ShorterRuns:
-        """The baseline's finished runs on a smaller budget, by the id of the corresponding full-budget run."""
-        return {node.shortens.run.id: node.run for node in self.nodes if node.shortens and node.run.is_finished}
 
     @property
     def folder(self) -> Path:

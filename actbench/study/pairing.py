@@ -11,7 +11,7 @@ from itertools import combinations
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.labels import activation_label
-from actbench.analysis.verdicts import ENOUGH_PAIRS
+from actbench.analysis.verdicts import FEWEST_SEEDS
 from actbench.config import Recipe
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
@@ -52,8 +52,8 @@ def warn_of_few_seeds(graph: Graph) -> None:
     models = list(grouped(recipes, lambda recipe: recipe.name).values())
     # Without a second activation, a study may still compare ways to train or fine-tune the first.
     n_pairs = max(map(_n_pairs, models)) or len({recipe.seed for recipe in recipes})
-    if n_pairs < ENOUGH_PAIRS:
-        problem = f"a verdict needs {ENOUGH_PAIRS} paired pre-training seeds, and the study has {n_pairs}"
+    if n_pairs < FEWEST_SEEDS:
+        problem = f"a verdict needs {FEWEST_SEEDS} paired pre-training seeds, and the study has {n_pairs}"
         log.warning(f"too few seeds for any verdict: {problem} (list more under axes.seed)")
 
 

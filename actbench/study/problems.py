@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from actbench.activations import has_coefficients
-from actbench.analysis.claims import Claim
+from actbench.analysis.gain_retention import LENGTH_DEPENDENT_KEYS
 from actbench.analysis.labels import activation_label, usual_partner, with_attention
-from actbench.analysis.short_runs import LENGTH_DEPENDENT_KEYS
-from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.plan import Claim
+from actbench.analysis.verdicts import FEWEST_SEEDS
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
@@ -225,7 +225,7 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
     fewest = min((len(set(map(str, values))) for values in experiment.grid.values()), default=0)
     has_other_keys = not experiment.grid.keys() <= set(LR_KEYS)
     hint = f"as in grid: {{{LR_KEY}: [2e-3, 4e-3, 8e-3]}}"
-    for option, needed in (("interpolate_grid", 3), ("extend_grid", 2), ("extrapolate_grid", 2)):
+    for option, needed in (("interpolate_grid", 3), ("extrapolate_grid", 2)):
         if getattr(experiment, option) and (has_other_keys or fewest < needed):
             yield f"{key}.{option}", f"needs a grid of learning rates only, with {needed} values or more of each", hint
     if experiment.grid and experiment.recipe.startswith(PREFIX):
@@ -399,9 +399,9 @@ def _too_few_pairs(claim: Claim, key: str, study: Study, runs: _PlannedRuns) -> 
     if not n_pairs:
         return
     model, fewest = min(n_pairs.items(), key=lambda item: item[1])
-    if fewest < ENOUGH_PAIRS:
+    if fewest < FEWEST_SEEDS:
         baseline = claim.against or "the baseline"
-        message = f"a claim needs {ENOUGH_PAIRS} pre-training seeds to be judged, and {model} has {fewest}"
+        message = f"a claim needs {FEWEST_SEEDS} pre-training seeds to be judged, and {model} has {fewest}"
         if claim.about == "result":
             message += f" shared with {baseline}"
         yield key, message, "leave the claim out or add seeds"

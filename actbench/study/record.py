@@ -11,10 +11,11 @@ from pydantic import TypeAdapter, ValidationError
 
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.baselines import Baselines
+from actbench.analysis.plan import StudyPlan
+from actbench.analysis.results import Results, compare_runs
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
-from actbench.report.page import StudyText, write_report
-from actbench.report.tables.table import Table
+from actbench.report.page import write_report
 from actbench.store import Run
 from actbench.store.archive import STUDY_RECORD
 from actbench.store.atomic import write_bytes
@@ -29,7 +30,7 @@ class StudyRecord:
     Runs are given by their ids, and some may not have started yet. Paths are relative to the study's folder.
     """
 
-    text: StudyText
+    text: StudyPlan
     baseline: str
     baselines: dict[str, str]
     chosen: tuple[str, ...]  # the keys that a grid search tunes
@@ -94,22 +95,26 @@ def started_runs(record: StudyRecord, folder: Path, ids: Iterable[str]) -> list[
     return [PublicRun(folder.parent / name, here) for name in ids if (folder.parent / name / "run.json").is_file()]
 
 
-def write_report_of(record: StudyRecord, folder: Path) -> tuple[Table | None, int]:
-    """Writes the study's report. Returns the table of verdicts and the number of finished runs.
-
-    If no compared run is finished, nothing is written and the table is None.
-    """
+def results_of(record: StudyRecord, folder: Path) -> Results | None:
+    """Returns the observations and comparisons of the study's runs; None if no compared run is finished."""
     started = {run.id: run for run in started_runs(record, folder, record.all_ids)}
-    n_finished = sum(run.is_finished for run in started.values())
     compared = [started[name] for name in record.runs if name in started]
     if not any(run.is_finished for run in compared):
-        return None, n_finished
-    log.info(f"writing {folder / 'report.html'}")
+        return None
     files = without_folders(dict(record.text.files), record.working_folder_from(folder))
-    text = replace(record.text, not_begun=record.waiting + len(record.runs) - len(compared), files=files)
+    plan = replace(record.text, not_begun=record.waiting + len(record.runs) - len(compared), files=files)
     baseline = Baselines(record.baseline, record.baselines) if record.baselines else record.baseline
-    grids = [[started[name] for name in grid] for grid in record.grids if started.keys() >= set(grid)]
+    tuning_runs = [started[name] for grid in record.grids if started.keys() >= set(grid) for name in grid]
     shorter = {
         full: started[name] for full, name in record.shorter.items() if name in started and started[name].is_finished
     }
-    return write_report(folder, text, compared, baseline, record.chosen, record.fits, grids, shorter), n_finished
+    return compare_runs(compared, baseline, plan, record.chosen, tuning_runs, shorter)
+
+
+def write_report_of(record: StudyRecord, folder: Path) -> tuple[Results | None, int]:
+    """Writes the study's report, unless no compared run is finished. Returns its rows and the finished runs' number."""
+    results = results_of(record, folder)
+    if results is not None:
+        log.info(f"writing {folder / 'report.html'}")
+        write_report(folder, results, record.fits)
+    return results, sum(run.is_finished for run in started_runs(record, folder, record.all_ids))

@@ -15,26 +15,29 @@ from typing import Annotated
 from pydantic import Field, ValidationError
 
 from actbench.analysis.approximation import fit_once, stored_fits
-from actbench.analysis.claims import PlannedMean, Statement
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.plan import PlannedMean, PlannedRuns, Statement, StudyPlan
+from actbench.analysis.results import Results
+from actbench.config.placement import is_scaled
 from actbench.config.reading.resolve import read_chain, validate
 from actbench.config.section import Section
 from actbench.errors import ActbenchError, BadInput, Interrupted, Problem
 from actbench.messages import log
 from actbench.report.numbers import plural
-from actbench.report.page import StudyText
 from actbench.report.tables.table import Table
 from actbench.store.atomic import write_json
 from actbench.study.authors_data import check_authors_data
-from actbench.study.early import verdicts_decided_by, verdicts_of_model
+from actbench.study.early import early_table
 from actbench.study.file import load_study
 from actbench.study.graph import Graph
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.location import Location, check_name_is_free
 from actbench.study.pairing import check_device
+from actbench.study.reading.added import label_of
 from actbench.study.reading.changes import Changes
 from actbench.study.reading.snapshot import as_json_data, file_hash
-from actbench.study.record import StudyRecord, is_imported, started_runs, write_record, write_report_of
+from actbench.study.record import StudyRecord, is_imported, results_of, started_runs, write_record, write_report_of
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.schema import Study
 from actbench.study.selection import select
@@ -52,12 +55,12 @@ RECORDING_SHARE = 0.02
 
 @dataclass
 class Outcome:
-    """The outcome of a study's runs. `report` and `verdicts` are None while no run is finished."""
+    """The outcome of a study's runs. `report` and `results` are None while no run is finished."""
 
     report: Path | None
     finished: int = 0
     failed: dict[str, str] = field(default_factory=dict)  # run: reason
-    verdicts: Table | None = field(default=None, compare=False)
+    results: Results | None = field(default=None, compare=False, repr=False)
 
     def facts(self) -> dict[str, object]:
         """Returns the outcome as JSON data."""
@@ -95,8 +98,7 @@ def run_study(
     recorded before anything runs.
 
     `on_progress` is called whenever a task ends. `on_verdicts` is called with a model's verdicts as soon as the model's
-    pre-training runs have ended, and with a claim's verdict as soon as that claim's runs have ended. `on_verdicts` is
-    not called after the study's last task.
+    pre-training runs have ended, but not after the study's last task.
 
     Raises BadInput if the record of the claims is damaged. Raises Interrupted after a signal, once the active runs have
     saved their state; calling again resumes.
@@ -107,7 +109,7 @@ def run_study(
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         check_device(part)
         check_memory(part)
-    statements = _statements(graph.study, graph.folder, graph.claimed_means, finished, record=True)
+    _statements(graph.study, graph.folder, graph.claimed_means, finished, record=True)
     recorder = _Recorder(graph)
     recorder.write()
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
@@ -125,13 +127,10 @@ def run_study(
             recorder.write_if_due()
         if on_verdicts is None or scheduler.done == scheduler.total:
             return following
-        if model := scheduler.model_completed_by(task):
-            verdicts = verdicts_of_model(graph.extended(), model, statements)
-        else:
-            whole = graph if only or seeds else scheduler.graph  # a claim may need runs that the part leaves out
-            verdicts = verdicts_decided_by(task, whole, scheduler.under_way, statements)
-        if verdicts.rows:
-            on_verdicts(verdicts)
+        if (model := scheduler.model_completed_by(task)) and (results := current_results(graph)):
+            table = early_table(results, model)
+            if table.rows:
+                on_verdicts(table)
         return following
 
     try:
@@ -146,6 +145,11 @@ def run_study(
     with interruptible(STOPPED):
         failed = scheduler.unrecorded | _approximate(part)
     return replace(_report(graph), failed={**failed, **part.failed()})
+
+
+def current_results(graph: Graph) -> Results | None:
+    """Returns the rows of the study's runs as they are now, and writes nothing. None if no compared run is finished."""
+    return results_of(_record(graph.extended()), graph.folder)
 
 
 def report_study(graph: Graph) -> tuple[Path | None, int]:
@@ -169,8 +173,8 @@ def report_recorded(location: Location, changes: Changes) -> tuple[Path | None, 
     if location.is_edited:
         record = _with_edits(record, location, changes)
         write_record(record, location.folder)
-    verdicts, n_finished = write_report_of(record, location.folder)
-    return None if verdicts is None else location.folder / "report.html", n_finished
+    results, n_finished = write_report_of(record, location.folder)
+    return None if results is None else location.folder / "report.html", n_finished
 
 
 def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> StudyRecord:
@@ -190,7 +194,7 @@ def _with_edits(record: StudyRecord, location: Location, changes: Changes) -> St
         n_finished = sum(run.is_finished for run in started_runs(record, location.folder, record.all_ids))
         means = tuple(mean for mean in record.text.means if any(map(mean.is_claimed_by, study.all_claims)))
         text = _text(study, _statements(study, location.folder, means, n_finished), means)
-        text = replace(text, added=record.text.added, files=record.text.files)
+        text = replace(text, added=record.text.added, files=record.text.files, planned_runs=record.text.planned_runs)
         record = replace(record, baseline=study.baseline, baselines=study.baselines)
     reported = (*WHAT_IS_TESTED, *HOW_IT_IS_SHOWN)
     data = {key: value for key, value in now.items() if key in reported}
@@ -202,8 +206,8 @@ def _report(graph: Graph) -> Outcome:
     record = _record(graph)
     if started_runs(record, graph.folder, record.all_ids):
         write_record(record, graph.folder)
-    verdicts, finished = write_report_of(record, graph.folder)
-    return Outcome(None if verdicts is None else graph.folder / "report.html", finished, verdicts=verdicts)
+    results, finished = write_report_of(record, graph.folder)
+    return Outcome(None if results is None else graph.folder / "report.html", finished, results=results)
 
 
 def _record(graph: Graph) -> StudyRecord:
@@ -211,7 +215,7 @@ def _record(graph: Graph) -> StudyRecord:
     n_finished = sum(run.is_finished for run in known)
     text = _text(study, _statements(study, graph.folder, graph.claimed_means, n_finished), graph.claimed_means)
     return StudyRecord(
-        text=replace(text, added=tuple(graph.added), files=graph.files),
+        text=replace(text, added=tuple(graph.added), files=graph.files, planned_runs=_planned_runs(graph)),
         baseline=study.baseline,
         baselines=study.baselines,
         chosen=study.chosen,
@@ -230,8 +234,17 @@ def _record(graph: Graph) -> StudyRecord:
     )
 
 
-def _text(study: Study, statements: tuple[Statement, ...], means: tuple[PlannedMean, ...]) -> StudyText:
-    return StudyText(
+def _planned_runs(graph: Graph) -> tuple[PlannedRuns, ...]:
+    recipes = [node.plan.recipe for node in graph.nodes if not node.shortens and node.run.id not in graph.tuning_ids]
+    planned = []
+    for (model, label), alike in grouped(recipes, lambda recipe: (recipe.name, label_of(recipe))).items():
+        seeds = tuple(sorted({recipe.seed for recipe in alike}))
+        planned.append(PlannedRuns(model, label, is_scaled(alike[0].model), seeds))
+    return tuple(planned)
+
+
+def _text(study: Study, statements: tuple[Statement, ...], means: tuple[PlannedMean, ...]) -> StudyPlan:
+    return StudyPlan(
         title=study.title,
         about=study.about,
         note=study.note,

@@ -7,9 +7,7 @@ from typing import Annotated, Any
 
 from pydantic import Field
 
-from actbench.analysis.baselines import Baseline, Baselines
-from actbench.analysis.claims import Claim
-from actbench.analysis.comparisons import PlannedComparison
+from actbench.analysis.plan import Claim, PlannedComparison
 from actbench.analysis.verdicts import MARGIN
 from actbench.config.approximation import ApproximationSection
 from actbench.config.section import PathText, PositiveFloat, Section, Several
@@ -37,9 +35,9 @@ class Experiment(Section):
     is trained on one extra seed, and the lowest validation loss wins. The coefficients' learning rate is
     [searched afterwards](studies.md#two-learning-rates). Not for keys that change what the loss measures: corpus,
     tokenizer, validation, sequence length and masking"""
-    extend_grid: bool = False
+    extend_grid: bool = True
     """while an activation's best `optimizer.lr` is at an end of its grid, adds one more learning rate beyond that
-    end"""
+    end, up to six times. A best learning rate that is still at an end gives [no verdict](statistics.md#no-verdict)"""
     interpolate_grid: bool = False
     """trains [between the grid's learning rates](statistics.md#tuned-learning-rates), at the vertex of the parabola
     through the best learning rate and its two neighbours"""
@@ -74,7 +72,7 @@ class Study(Section):
     note: str = ""
     """what a reader must know before reading the findings; the report shows it above them"""
     claim: Claim | None = None
-    """the pre-registered hypothesis, stated before the runs; needs six seeds for each of the compared activations"""
+    """the pre-registered hypothesis, stated before the runs; needs two seeds or more per activation"""
     claims: Several[Claim] = ()
     """several hypotheses, in place of `claim`; each is tested separately and gets its own verdict"""
     baseline: str = "gelu"
@@ -110,11 +108,6 @@ class Study(Section):
     def baseline_of(self, model: str | None) -> str:
         """The baseline of the recipe with this name."""
         return self.baselines.get(model or "", self.baseline)
-
-    @property
-    def all_baselines(self) -> Baseline:
-        """The baseline, combined with the per-model baselines in `baselines` if there are any."""
-        return Baselines(self.baseline, self.baselines) if self.baselines else self.baseline
 
     @property
     def all_claims(self) -> tuple[Claim, ...]:

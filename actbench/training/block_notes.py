@@ -24,8 +24,6 @@ from actbench.nn.custom_block import CustomBlock
 from actbench.nn.size import count_of
 from actbench.nn.width import GELU, block_tolerance, is_matched, matched_block, matched_parameters, parameters
 
-WITHOUT_BIASES = "build its layers with bias=False, or name a block with biases in --against"
-
 
 def describe_blocks(model: BertSection | GptSection) -> list[str]:
     """Returns a few lines on each user-defined block, as built in the first layer that uses it. Raises BadInput."""
@@ -81,22 +79,6 @@ def _listed(names: Iterable[str]) -> str:
     return ", ".join(dict.fromkeys(names))
 
 
-def feed_forward_has_biases(model: BertSection | GptSection) -> bool:
-    """Whether the linear layers of the first feed-forward block, user-defined or built-in, have biases."""
-    spec = placement(model)["layers.0"]
-    if not spec.is_block:
-        return model.family != "gpt" or model.layout != "llama"
-    with observing():
-        return bool(biased_layers(matched_block(model, spec).blueprint))
-
-
-def bias_remedy(model: BertSection | GptSection) -> str:
-    """Returns a hint on how to remove the biases from the user's block in the first layer."""
-    with observing():
-        option = option_against_biases(matched_block(model, placement(model)["layers.0"]).blueprint)
-    return option or WITHOUT_BIASES
-
-
 def block_faults(model: BertSection | GptSection, custom: CustomBlock) -> Iterator[str]:
     """Yields each fault that would invalidate a comparison with the block, together with its remedy."""
     if reason := why_not_comparable(custom.blueprint):
@@ -120,11 +102,8 @@ def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom
         yield f"the sizes are not matched: a block with {spec.name} has {share} parameters than GELU's ({hint})"
 
 
-def size_remedy(model: BertSection | GptSection, spec: ActivationSpec, *, may_set_d_ff: bool = True) -> str:
-    """Returns a hint on how to match the parameter count of this activation's block to GELU's. Raises BadInput.
-
-    Pass `may_set_d_ff=False` if the hint must hold for models of several widths, since no single model.d_ff suits all.
-    """
+def size_remedy(model: BertSection | GptSection, spec: ActivationSpec) -> str:
+    """Returns a hint on how to match the parameter count of this activation's block to GELU's. Raises BadInput."""
     if model.ffn_width != "matched":
         return "give --set model.ffn_width=matched"
     with observing():
@@ -137,7 +116,7 @@ def size_remedy(model: BertSection | GptSection, spec: ActivationSpec, *, may_se
             return option
         else:
             remedies.append("let its constructor take `d_ff` and use exactly that inner width")
-        if may_set_d_ff and (d_ff := _matching_d_ff(model, spec)):
+        if d_ff := _matching_d_ff(model, spec):
             remedies.append(f"give GELU's block this size with --set model.d_ff={d_ff}")
     return ", or ".join(remedies)
 

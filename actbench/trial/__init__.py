@@ -1,10 +1,10 @@
-"""A trial is the study that one call of `actbench try` plans and runs. Start at run.py, which calls the other modules:
+"""A trial is the study that one call of `actbench try` writes and runs. Start at run.py, which calls the other modules:
 
-1. The request: defaults.py resolves the options into a `Trial` (request.py). It has a mode (modes.py), the models to
-   train (settings.py), an unscaled and a scale-matched recipe per activation (scales.py), and a name (names.py).
-2. Training: checks.py rejects invalid comparisons, plan.py writes the study, and timing.py estimates its duration.
-   lengths.py trains short and then long runs, and ladder.py trains one model size after another.
-3. Results: results/ has the verdicts, the advice, the tables and the figure.
+1. The request: defaults.py resolves the options into a `Trial` (request.py). It has the models to train (settings.py),
+   an unscaled and a scale-matched recipe per activation (scales.py), and a name (names.py). checks.py validates it.
+2. The study file: timing.py turns `--minutes` into steps, ladder.py chooses the model sizes, and plan.py writes it.
+3. Training: stages.py trains the part of the study that a verdict needs.
+4. Output: results.py finds each activation's rows among the study's, advice.py adds a sentence, and summary.py prints.
 
 A *candidate* is an activation that the user wants a verdict on. A *rung* is one model size of `--ladder`.
 """

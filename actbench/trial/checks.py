@@ -3,78 +3,34 @@
 A *trial* is one call of `actbench try`. A *setting* is a model and training recipe in which it compares activations.
 """
 
-from typing import Any
-
 from actbench.activations import code_hash
 from actbench.activations.custom.check import check_for_comparison
-from actbench.analysis.observations import sizes_differ
-from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS
+from actbench.analysis.statistics import MAX_SEEDS
 from actbench.config.model import NO_FEED_FORWARD
-from actbench.config.placement import placement, short_name
+from actbench.config.placement import short_name
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import load
 from actbench.messages import log
-from actbench.nn.size import size
-from actbench.report.numbers import other_size
 from actbench.study.graph import Graph
-from actbench.training.block_notes import bias_remedy, describe_blocks, size_remedy
+from actbench.training.block_notes import describe_blocks
 from actbench.training.causality import sees_later_tokens
 from actbench.training.plan import Plan
-from actbench.trial.modes import LADDER, THOROUGH
 from actbench.trial.request import RUNG_KEYS, Trial
-from actbench.trial.scales import Scaled
 from actbench.trial.settings import HIGHER_RUNGS
 
 MAX_SIZES = 4
 
 
 def check_trial(trial: Trial) -> None:
-    """Raises BadInput for an invalid trial. Logs how custom blocks are built, and warns if a verdict is impossible."""
+    """Raises BadInput for an invalid trial. Logs how each custom block is built, once for each model."""
     _check_ladder(trial)
     _check_options(trial)
     _check_activations(trial)
-    for index in range(
-        1 if trial.mode is LADDER else len(trial.settings)
-    ):  # a ladder may stop before its larger models
-        announce_setting(trial, index)
-    if trial.seeds < ENOUGH_PAIRS and trial.mode is not LADDER:  # a ladder has a warning of its own
-        log.warning(f"{trial.seeds} seeds are too few for a verdict (give --seeds {ENOUGH_PAIRS})")
-
-
-def announce_setting(trial: Trial, index: int) -> None:
-    """Logs how custom blocks are built in this setting. Warns about each unfair comparison, and suggests a remedy."""
-    setting = trial.settings[index]
-    if setting.recipe.model in [recipe.model for recipe in trial.recipes[:index]]:
-        return
-    for scaled in trial.scaled[index]:
-        for line in describe_blocks(scaled.written.model):
-            log.info(line)
-    baseline, *others = trial.scaled[index]
-    for scaled in others:
-        title = "" if trial.mode.has_first_look else setting.title  # short and long runs use the same model
-        _warn_of_size(scaled, baseline, title)
-        if index == 0 and scaled.has_biases and not baseline.has_biases:
-            reason = f"{scaled.activation} has biases that {baseline.activation} lacks, so a gain would not count"
-            log.warning(f"{reason} ({bias_remedy(scaled.written.model)})")
-
-
-def _warn_of_size(scaled: Scaled, baseline: Scaled, title: str) -> None:
-    ratio = _size(scaled)["parameters"] / _size(baseline)["parameters"]
-    if not sizes_differ(ratio):
-        return
-    cause = max(scaled, baseline, key=lambda each: abs(_size(each)["parameters_ratio_to_gelu"] - 1))
-    model = cause.written.model
-    remedy = size_remedy(model, placement(model)["layers.0"], may_set_d_ff=not title)
-    if cause is baseline:
-        remedy = f"for {baseline.activation}, {remedy}"
-    where = f" {title}" if title else ""
-    reason = f"its model has {other_size(ratio)} than {baseline.activation}'s"
-    log.warning(f"{scaled.activation} will get no verdict{where}: {reason} ({remedy})")
-
-
-def _size(scaled: Scaled) -> dict[str, Any]:
-    recipe = scaled.written
-    return size(recipe.model, recipe.tokenizer.vocab_size, recipe.batch.length)
+    models = [each.written.model for of_setting in trial.scaled for each in of_setting]
+    for index, model in enumerate(models):
+        if model not in models[:index]:
+            for line in describe_blocks(model):
+                log.info(line)
 
 
 def check_finished_runs(graph: Graph) -> None:
@@ -97,7 +53,7 @@ def check_finished_runs(graph: Graph) -> None:
 
 
 def _check_ladder(trial: Trial) -> None:
-    if trial.mode is not LADDER:
+    if not trial.ladder:
         if trial.rungs is not None:
             raise BadInput(Problem("applies only to a scaling ladder", "--rungs", hint="add --ladder"))
         return
@@ -117,9 +73,9 @@ def _check_options(trial: Trial) -> None:
         raise BadInput(Problem(f"{trial.against[0]} is the baseline itself", hint="--against names another baseline"))
     if sum((trial.minutes is not None, trial.steps is not None, trial.sets("budget"))) > 1:
         raise BadInput("--minutes, --steps and --set budget all set the training length: give one of them")
-    if trial.mode is THOROUGH and trial.minutes is not None:
+    if trial.thorough and trial.minutes is not None:
         raise BadInput(Problem("--thorough cannot be given a time limit", "--minutes", hint="leave it out"))
-    if trial.mode is THOROUGH and trial.sizes > 1:
+    if trial.thorough and trial.sizes > 1:
         raise BadInput(Problem("--thorough already trains two model sizes", "--sizes", hint="leave it out"))
     if not trial.recipes[0].model.has_feed_forward:
         raise BadInput(Problem(NO_FEED_FORWARD, "--recipe", hint="a study with the axis model.attention compares it"))

@@ -31,7 +31,7 @@ def digest(options: Mapping[str, Any], recipe: Recipe) -> str:
         if not identity[option]:
             del identity[option]
     # A ladder is one study, however many of its rungs are trained.
-    del identity["rungs"], identity["last_rungs"]
+    del identity["rungs"]
     if "ladder" in identity:
         del identity["minutes"]
     return identity_hash(identity)

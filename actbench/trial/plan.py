@@ -26,7 +26,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
         file = f"recipe-{number}.yaml"
         write_text(folder / file, dump(recipe))
         experiment: dict[str, object] = {"recipe": file}
-        if trial.mode.tunes_lr:
+        if trial.thorough:
             learning_rates = [factor * recipe.optimizer.lr for factor in LR_FACTORS]
             experiment |= {"grid": {LR_KEY: learning_rates}, "extend_grid": True, "interpolate_grid": True}
         written = [trial.specs[each.activation].model_dump() for each in scaled]
@@ -36,31 +36,22 @@ def write_study(trial: Trial, folder: Path) -> Path:
         if matched:
             axes = {"seed": seeds, "model.activation": matched, "model.activation_scale": ["matched"]}
             experiments.append({**experiment, "axes": axes})
-        if not trial.mode.has_first_look:  # the default trial may never train the scale-matched baseline
-            comparisons += [pair for pair in _matched_pairs(scaled) if pair not in comparisons]
+        comparisons += [pair for pair in _matched_pairs(scaled) if pair not in comparisons]
     baseline, *others = trial.specs
     study = {
         "name": folder.name,
         "title": f"Is {' or '.join(others)} better than {baseline}?",
-        "note": f"{_short_runs_note(trial)} {_rescaling_note(trial.scaled[0])}".strip(),
+        "note": _rescaling_note(trial.scaled[0]),
         "baseline": label_among(trial.scaled[0][0].written, trial.scaled[0]),
         "margin": trial.margin,
         "comparisons": comparisons,
+        "first_looks": {trial.recipes[1].name: trial.recipes[0].name} if trial.has_first_look else {},
         "exchange_rate": trial.has_exchange_rate,
         "experiments": experiments,
     }
     without_aliases = json.loads(json.dumps(study))  # YAML would write a list that occurs twice as a reference
     write_text(folder / "study.yaml", yaml.safe_dump(without_aliases, sort_keys=False))
     return folder / "study.yaml"
-
-
-def _short_runs_note(trial: Trial) -> str:
-    """Returns a note on which run length gives the verdict, because the report tests short and long runs alike."""
-    if not trial.mode.has_first_look:
-        return ""
-    first, *long = (recipe.name for recipe in trial.recipes)
-    verdict = f"The verdict comes from {long[0]}." if long else "They give no verdict."
-    return f"The runs of {first} are short, and an early gain may fade. {verdict}"
 
 
 def _rescaling_note(scaled: Sequence[Scaled]) -> str:

@@ -6,7 +6,6 @@ initialisation.
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from functools import cached_property
 
 from actbench.activations.base import UNSCALED, Scale
 from actbench.activations.scale import are_same_function
@@ -15,7 +14,6 @@ from actbench.config.placement import as_recorded, is_scaled, placement
 from actbench.config.scale import create_scaled, scale_caveats
 from actbench.nn.width import widths
 from actbench.study.labels import planned_labels
-from actbench.training.block_notes import feed_forward_has_biases
 from actbench.training.identity import code_hashes
 
 MATCHED = "model.activation_scale=matched"
@@ -46,11 +44,6 @@ class Scaled:
         """The constants that match the activation to GELU's scale."""
         constants = self.matched.model.activation.matched_scale
         return UNSCALED if constants is None else Scale(constants.input, constants.output)
-
-    @cached_property
-    def has_biases(self) -> bool:
-        """Whether the layers of its feed-forward block have biases."""
-        return feed_forward_has_biases(self.written.model)
 
     @property
     def needs_runs(self) -> bool:

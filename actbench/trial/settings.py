@@ -3,15 +3,13 @@
 A *trial* is one invocation of `actbench try`, and a *rung* is one model size of `--ladder`.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from operator import attrgetter
 from pathlib import Path
 
 from actbench.config import Recipe, load_recipe
 from actbench.errors import BadInput, Problem
-from actbench.report.numbers import count
-from actbench.training.runtime.footprint import parameters
 
 SHORT_RECIPES = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # short runs, by optimiser
 LONG_RECIPES = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # long runs
@@ -22,20 +20,19 @@ LONGER = 4  # --thorough has a setting with this many times the training tokens
 
 @dataclass(frozen=True)
 class Setting:
-    """A recipe file with overrides. `title` distinguishes it from the trial's other settings, as in "with Muon"."""
+    """A recipe file with overrides. The settings of a trial have different recipe names."""
 
     file: Path
     changes: tuple[str, ...]
-    title: str = ""
 
     @cached_property
     def recipe(self) -> Recipe:
         """The recipe, before an activation is put into it."""
         return load_recipe(self.file, self.changes)
 
-    def changed(self, title: str, *changes: str) -> Setting:
-        """Returns the setting with a new title and further overrides."""
-        return Setting(self.file, (*self.changes, *changes), title)
+    def changed(self, *changes: str) -> Setting:
+        """Returns the setting with further overrides."""
+        return Setting(self.file, (*self.changes, *changes))
 
 
 def budget_of(steps: int) -> list[str]:
@@ -59,10 +56,10 @@ def shipped_name(file: Path) -> Path:
 
 def two_lengths(first: Setting) -> list[Setting]:
     """The default trial: short runs of one of the SHORT_RECIPES, and long runs of the same model."""
-    long = Setting(LONG_RECIPES[str(optimizer_of(first.file))], first.changes, "in the long runs")
+    long = Setting(LONG_RECIPES[str(optimizer_of(first.file))], first.changes)
     if long.recipe.name == first.recipe.name:  # --set gave both the same name, but runs are looked up by name
-        long = long.changed(long.title, f"name={first.recipe.name}-long")
-    return [first.changed("in the short runs"), long]
+        long = long.changed(f"name={first.recipe.name}-long")
+    return [first, long]
 
 
 def doubling_widths(first: Setting, sizes: int) -> list[Setting]:
@@ -72,9 +69,7 @@ def doubling_widths(first: Setting, sizes: int) -> list[Setting]:
         model = settings[-1].recipe.model
         keys = ("d_model", "n_heads", "moe.d_expert" if getattr(model, "moe", None) else "d_ff")
         wider = [f"model.{key}={2 * attrgetter(key)(model)}" for key in keys]
-        settings.append(
-            settings[-1].changed("at twice the width", *wider, f"name={first.recipe.name}-{2 * model.d_model}")
-        )
+        settings.append(settings[-1].changed(*wider, f"name={first.recipe.name}-{2 * model.d_model}"))
     return settings
 
 
@@ -85,13 +80,9 @@ def with_robustness_checks(first: Setting) -> list[Setting]:
         raise BadInput(Problem("needs a budget in steps or tokens", "--thorough", hint="--steps 1000"))
     longer = [*budget_of(LONGER * recipe.total_steps), f"name={recipe.name}-longer"]
     longer.append(f"validation.every_steps={LONGER * recipe.validation.every_steps}")
-    other, title = ("adamw", "with AdamW") if recipe.optimizer.kind == "muon" else ("muon", "with Muon")
-    return [
-        first.changed("in the base setting"),
-        first.changed(f"at {LONGER} times the tokens", *longer),
-        doubling_widths(first, 2)[1],
-        first.changed(title, f"optimizer.kind={other}", "optimizer.muon_lr=", f"name={recipe.name}-{other}"),
-    ]
+    other = "adamw" if recipe.optimizer.kind == "muon" else "muon"
+    with_other = first.changed(f"optimizer.kind={other}", "optimizer.muon_lr=", f"name={recipe.name}-{other}")
+    return [first, first.changed(*longer), doubling_widths(first, 2)[1], with_other]
 
 
 def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
@@ -116,18 +107,12 @@ def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
         own = (f"optimizer.kind={kind}", f"optimizer.lr={lr:.3g}", f"name={name}")
         at_least = max(first.recipe.batch.accumulate, shipped.batch.accumulate)
         rungs.append(_accumulating(Setting(file, (*first.changes, *own)), at_least))
-    return [replace(rung, title=_title_of_rung(rung.recipe, first.recipe)) for rung in rungs]
+    return rungs
 
 
 def _accumulating(rung: Setting, at_least: int) -> Setting:
     """Returns the rung with `at_least` micro-batches, or with the next larger number that divides its batch size."""
     # The inherited number of micro-batches may not divide the batch size, and the recipe would then fail to load.
-    sequences = rung.changed("", "batch.accumulate=1").recipe.batch.sequences
+    sequences = rung.changed("batch.accumulate=1").recipe.batch.sequences
     parts = next((parts for parts in range(at_least, sequences) if sequences % parts == 0), sequences)
-    return rung.changed("", f"batch.accumulate={parts}")
-
-
-def _title_of_rung(recipe: Recipe, first: Recipe) -> str:
-    """Names the model size, and a change of corpus if there is one, because either can affect the result."""
-    corpus = "" if recipe.corpus.source == first.corpus.source else " on another corpus"
-    return f"at {count(parameters(recipe))} parameters{corpus}"
+    return rung.changed(f"batch.accumulate={parts}")

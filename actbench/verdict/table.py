@@ -8,7 +8,7 @@ import math
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
@@ -44,11 +44,13 @@ NAMES = ("name", "run", "run_name")
 SEEDS = ("pretraining_seed", "seed", "random_seed")
 EPOCHS = ("epoch", "train_epoch", "trainer_epoch")
 MODELS = ("model", "task")
+DATASETS = ("dataset", "dataset_name", "corpus")  # results on different data are not comparable
 TOKENS = ("tokens", "train_tokens", "total_tokens", "tokens_seen")
 PARAMETERS = ("parameters", "params", "n_params", "num_params", "num_parameters")
 TUNED = ("lr", "learning_rate", "weight_decay")  # each variant may have its own
-SETTINGS = ("batch_size", "optimizer", "n_layer", "n_embd", "depth", "dataset")  # all variants share them
-PRECISIONS = ("precision", "dtype", "bf16", "fp16", "amp")
+SETTINGS = ("batch_size", "optimizer", "n_layer", "n_embd", "depth")  # all variants share them
+NUMBER_FORMATS = ("precision", "dtype", "bf16", "fp16", "amp")
+BITS = (4, 8, 16, 32, 64)  # any other number in a column called precision is a score
 DIVERGED = ("diverge", "nan")  # prefixes of values in a `state` or `status` column
 CRASHED = ("crash", "fail", "error", "oom")
 UNFINISHED = ("killed", "running", "interrupted", "preempted", "cancel", "timeout")
@@ -78,11 +80,12 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
             hint = f"name the column of the variants with --by; {unknown_name_hint(name, columns)}".rstrip("; ")
             raise BadInput(Problem(f"no column {name}", str(path), hint=hint))
     seed_column = _seed_column(list(rows.values()))
+    datasets = [name for name in _nested(DATASETS, columns) if len({cells[name] for cells in rows.values()} - {""}) > 1]
     for name in (metric, *naming, seed_column, *MODELS):
         if name in conflicts:
             raise two_columns(name, conflicts[name])
     _check_separators({where: cells[metric] for where, cells in rows.items()}, metric)
-    runs = [_run(where, cells, metric, naming, seed_column) for where, cells in rows.items()]
+    runs = [_run(where, cells, metric, naming, seed_column, datasets) for where, cells in rows.items()]
     runs = _ends_of_curves(runs, rows, metric) or runs
     # If most names occur in several rows, poly_2 and poly_3 are different variants. Otherwise, a numeric suffix is a
     # run number, and is removed.
@@ -133,10 +136,10 @@ def _unify_spellings(runs: Sequence[LoggedRun]) -> None:
         run.model = first_spelling(run.model)
 
 
-def _nested(names: Sequence[str], cells: Cells) -> list[str]:
+def _nested(names: Sequence[str], columns: Iterable[str]) -> list[str]:
     """Returns the columns that have one of the names, also as a nested key such as training.seed."""
     endings = tuple(f"_{name}" for name in names)
-    return [column for column in cells if f"_{column}".endswith(endings)]
+    return [column for column in columns if f"_{column}".endswith(endings)]
 
 
 def _seed_column(rows: Sequence[Cells]) -> str:
@@ -161,10 +164,10 @@ def _ends_of_curves(runs: Sequence[LoggedRun], rows: dict[str, Cells], metric: s
     ordered = [sorted(curve, key=lambda run: (run.epoch or 0, run.end)) for curve in curves.values()]
     if not _are_curves(ordered):
         return []
-    ends = [curve[-1] for curve in ordered]
-    for run in ends:
-        run.cautions.append(f"is the last row of its run, which has a row per {run.unit or 'step'}")
-    return ends
+    for *earlier, last in ordered:
+        last.lowest = min((row.value for row in earlier), default=math.inf)
+        last.cautions.append(f"is the last row of its run, which has a row per {last.unit or 'step'}")
+    return [curve[-1] for curve in ordered]
 
 
 def _are_curves(curves: Sequence[Sequence[LoggedRun]]) -> bool:
@@ -187,8 +190,9 @@ def _check_settings(runs: Sequence[LoggedRun], rows: dict[str, Cells], naming: S
     columns = rows[runs[0].source]
     for name in _nested(SETTINGS, columns):
         _check_equal(runs, rows, name, naming)
-    for name in _nested(PRECISIONS, columns):
-        is_score = any(re.match(r"0[.,]\d", rows[run.source][name]) for run in runs)  # as in precision and recall
+    for name in _nested(NUMBER_FORMATS, columns):
+        values = [_setting(rows[run.source][name].rstrip("% ")) for run in runs]
+        is_score = name.endswith("precision") and any(isinstance(each, float) and each not in BITS for each in values)
         if not is_score:
             _check_equal(runs, rows, name, naming)
     for of_variant in grouped(runs, lambda run: run.variant).values():
@@ -246,8 +250,9 @@ def _canonical_cells(row: Sequence[tuple[str, str]], where: str, conflicts: dict
     cells.pop("", None)  # pandas' index
     if "loss" in cells and SPLITS.get(cells.get(first_of(SPLIT_KEYS, cells), "").lower()) == "val":
         cells.setdefault("val_loss", cells["loss"])
-    if cells.get("kind") == "pretrain" and {"result", "baseline_run"} <= cells.keys():  # a report's runs.csv
-        cells |= {"val_loss": cells["result"], "model": re.sub(r"(-[^-]+-s\d+)?-\w+$", "", cells["baseline_run"])}
+    if cells.get("kind") == "pretrain" and "result" in cells:  # a report's runs.csv
+        model = cells.get("recipe") or re.sub(r"(-[^-]+-s\d+)?-\w+$", "", cells.get("baseline_run", ""))  # before 0.9
+        cells |= {"val_loss": cells["result"], "model": model}
     return cells
 
 
@@ -262,13 +267,15 @@ def _variant_column(rows: Sequence[Cells], baseline: str | None) -> str:
     return first_of([*VARIANTS, *with_baseline], with_baseline) or first_of(usual, varied) or VARIANTS[0]
 
 
-def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_column: str) -> LoggedRun:
+def _run(
+    where: str, cells: Cells, metric: str, naming: Sequence[str], seed_column: str, datasets: Sequence[str]
+) -> LoggedRun:
     def cell(names: Sequence[str]) -> str:
         return cells.get(first_of(names, cells), "")
 
     run = LoggedRun(where, step=parse_count(cell(STEPS), where), line=f"{where}: {metric} {cells[metric]}")
     run.variant = ",".join(_without_seed(cells[name]) if name in NAMES else cells[name] for name in naming)
-    run.model = " ".join(cells[name] for name in MODELS if cells.get(name) and name not in naming)
+    run.model = " ".join(cells[name] for name in (*datasets, *MODELS) if cells.get(name) and name not in naming)
     run.task = "" if "task" in naming else cell(["task"])
     with suppress(BadInput):  # a word such as "all" is no reason to refuse the table
         run.tokens = parse_size(cell(TOKENS), where)

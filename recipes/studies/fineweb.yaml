@@ -18,8 +18,7 @@ experiments:
     grid: &grid
       optimizer.lr: [1.8e-3, 3.6e-3, 7.2e-3]
       optimizer.activation.lr: [1e-3, 4e-3, 1.6e-2]   # only for an activation with trainable parameters
-    extend_grid: true
     interpolate_grid: true
     extrapolate_grid: true
-  - {recipe: ../fineweb/37m.yaml, axes: *axes, grid: *grid, extend_grid: true, interpolate_grid: true, extrapolate_grid: true}
-  - {recipe: ../fineweb/124m.yaml, axes: *axes, grid: *grid, extend_grid: true, interpolate_grid: true, extrapolate_grid: true}
+  - {recipe: ../fineweb/37m.yaml, axes: *axes, grid: *grid, interpolate_grid: true, extrapolate_grid: true}
+  - {recipe: ../fineweb/124m.yaml, axes: *axes, grid: *grid, interpolate_grid: true, extrapolate_grid: true}

@@ -30,7 +30,6 @@ experiments:
       seed: &seeds [40, 41, 42, 43, 44, 45]
     grid: &rates
       optimizer.lr: [5e-3, 1e-2, 2e-2]
-    extend_grid: true
 
   - recipe: ../femto/gpt-long.yaml
     axes:
@@ -41,4 +40,3 @@ experiments:
       model.activation_scale: [as_written, matched]
       seed: *seeds
     grid: *rates
-    extend_grid: true

@@ -22,6 +22,5 @@ experiments:
       seed: [1500, 1501, 1502, 1503, 1504, 1505]
       model.activation.name: [swiglu, poly_norm, poly_relu]
     grid: {optimizer.lr: [3.5e-3, 7e-3, 1.4e-2]}
-    extend_grid: true
     interpolate_grid: true
     extrapolate_grid: true

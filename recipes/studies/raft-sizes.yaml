@@ -22,6 +22,5 @@ experiments:
       seed: [1500, 1501, 1502, 1503, 1504, 1505]
       model.activation.name: [gelu, raf]
     grid: {optimizer.lr: [2e-3, 4e-3, 8e-3]}
-    extend_grid: true
     interpolate_grid: true
     extrapolate_grid: true

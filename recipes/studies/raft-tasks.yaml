@@ -43,7 +43,6 @@ experiments:
           # alike.
           activation_overrides: [{slot: pooler, name: raf, init: tanh}]
     grid: &rates {optimizer.lr: [2.5e-3, 5e-3, 1e-2]}
-    extend_grid: true
     follow_ups:
       - &few
         finetune: glue
@@ -77,7 +76,6 @@ experiments:
       seed: *seeds
       budget.steps: [1050]
     grid: *rates
-    extend_grid: true
     follow_ups: [*few, *all, *squad]
 
   - recipe: ../nano/bert-pairs-long.yaml

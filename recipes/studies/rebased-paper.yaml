@@ -1,6 +1,6 @@
 # ReBased's main figure (Aksenov et al. 2024, arXiv 2402.10644): 600 GPU runs. --only recall-512 runs one length.
 #   actbench study run rebased-paper --launcher slurm --launcher-set partition=gpu --launcher-set gpus_per_node=1
-# ../rebased/recall-paper.yaml lists where it departs from the released code. The paper has five seeds; a verdict needs six.
+# ../rebased/recall-paper.yaml lists where it departs from the released code. The paper has five seeds; this study has six.
 # The paper chooses each learning rate by the accuracy on those seeds; we use the loss on a separate seed. We leave out
 # its Mamba and RWKV.
 # We have never run this study at its full size, and have no results for it.

@@ -10,7 +10,6 @@ from actbench.activations import canonical, create, expand, get, has_coefficient
 from actbench.activations.notation import name_and_options
 from actbench.activations.swapping.record import SwapRecord
 from actbench.analysis.approximation import check_request, fit_once
-from actbench.analysis.cohorts import cohorts
 from actbench.cli import activations, bench
 from actbench.config import load_recipe
 from actbench.config.approximation import ApproximationSection
@@ -18,6 +17,7 @@ from actbench.config.placement import activation_spec, find_copy
 from actbench.study import load_study
 from support import fake_runs
 from support.faults import refusal
+from support.rows import found
 
 STUDY = """
 name: orders
@@ -90,14 +90,14 @@ def test_a_recipe_has_the_options_as_keys(write):
 def test_a_study_and_a_comparison_find_their_baseline(write, tmp_path):
     jobs = load_study(write(STUDY, "study.yaml")).jobs
     assert [job.recipe.model.activation.options for job in jobs] == [{"order": 2}, {"order": 4}]
-    (cohort,) = cohorts(fake_runs.pretrain(tmp_path, "raf", options={"init": init}) for init in ("relu", "silu"))
-    assert cohort.find_variant("raf(init='silu')").label == "raf (init=silu)"
+    runs = [fake_runs.pretrain(tmp_path, "raf", options={"init": init}) for init in ("relu", "silu")]
+    assert found(runs, "raf(init='silu')") == "raf (init=silu)"
 
 
 def test_an_option_at_its_default_names_the_same_runs(tmp_path):
-    (cohort,) = cohorts(fake_runs.pretrain(tmp_path, "poly_norm", options=each) for each in ({}, {"order": 2}))
-    assert cohort.find_variant("poly_norm(order=3)").label == "poly_norm"
-    assert cohort.find_variant("poly_norm(order=2, norm='rms')").label == "poly_norm (order=2)"
+    runs = [fake_runs.pretrain(tmp_path, "poly_norm", options=each) for each in ({}, {"order": 2})]
+    assert found(runs, "poly_norm(order=3)") == "poly_norm"
+    assert found(runs, "poly_norm(order=2, norm='rms')") == "poly_norm (order=2)"
 
 
 def test_a_filter_does_not_mistake_parentheses_for_another_name(tmp_path):

@@ -22,8 +22,8 @@ from actbench.activations.scale import (
     are_same_function,
     match,
 )
-from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.curves import X, slot_curves
+from actbench.analysis.results import compare_runs
 from actbench.config import dump, load_recipe
 from actbench.config.scale import input_std
 from actbench.messages import sent_to
@@ -185,6 +185,6 @@ def test_a_run_records_its_constants_and_is_loaded_drawn_exported_and_paired_wit
     exported = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "exported", trust_remote_code=True)
     tokens = torch.arange(20)[None]
     torch.testing.assert_close(exported(tokens).logits, model(tokens), atol=1e-4, rtol=1e-4)
-    _, comparison = compare_runs([run, gelu], "gelu").pretraining
-    assert (comparison.variant.label, comparison.difference.pairs) == (f"{name} (matched scale)", 1)
+    (comparison,) = compare_runs([run, gelu], "gelu").pretraining
+    assert (comparison.activation, comparison.pairs) == (f"{name} (matched scale)", 1)
     assert gelu.recipe.model.activation_scale == "as_written", "it is GELU's own run"

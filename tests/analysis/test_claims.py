@@ -8,14 +8,14 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from actbench.analysis.claims import Claim, Statement
-from actbench.analysis.comparisons import compare_runs
-from actbench.report.claims import claim_text, late_changes, preregistration
+from actbench.analysis.plan import Claim, Statement, preregistered_at
+from actbench.report.claims import NOT_PREREGISTERED, late_changes
 from actbench.study import Graph, Study, report_study, run_study
 from actbench.study.node import Node
 from support import fake_runs
 from support.fake_runs import NOISE, pairs
 from support.faults import refusal
+from support.rows import judged
 from support.studies import CopyingLauncher
 
 RAF = {"text": "RAF is better.", "activation": "raf"}
@@ -28,10 +28,6 @@ def runs(tmp_path_factory):
     return pairs(tmp_path_factory.mktemp("runs"), -0.05, steps=20)
 
 
-def judged(runs, **claim):
-    return claim_text(Claim(**{**RAF, **claim}), compare_runs(runs, "gelu"))
-
-
 def test_a_claim_is_judged_by_its_margin_and_direction(runs):
     verdicts = {0.0: "supported", 0.02: "supported", 0.045: "not supported", 0.1: "refuted"}
     assert {margin: judged(runs, margin=margin).verdict for margin in verdicts} == verdicts
@@ -42,9 +38,8 @@ def test_the_test_is_against_the_margin_and_corrected_for_all_comparisons(runs, 
     p = stats.ttest_1samp(-0.05 + np.array(NOISE), -0.04).pvalue
     silu = fake_runs.over_seeds(tmp_path, {"silu": [5 + noise for noise in NOISE]}, steps=20)
     text = judged(runs + silu, margin=0.04)
-    assert text.data["findings"][0]["p_value"] == pytest.approx(2 * p)
-    assert "raf has a lower validation loss after pre-training than gelu by more than 0.04 nats" in text.tested
-    assert f"p = {2 * p:.3f} after Holm's correction for 2 comparisons" in text.reasons[0]
+    assert text.judgements[0].p_value == pytest.approx(2 * p)
+    assert "The claim needs a difference of more than 0.04." in text.sentences
 
 
 def test_a_claim_covers_every_model_unless_it_names_one_or_a_task(runs, tmp_path):
@@ -59,21 +54,20 @@ def test_a_claim_that_cannot_be_judged_has_a_reason(runs, tmp_path):
     unfinished = fake_runs.pretrain(tmp_path, "raf", name="large", layers=8, finished=False)
     for some, claim, why in (
         (runs, {"activation": "rbf"}, "no finished run with rbf here to compare with."),
-        (runs, {"task": "sst2"}, "no finished run on any task"),
-        (runs[:10], {}, "too few seeds (4 paired, 6 needed)"),
+        (runs, {"task": "sst2"}, "no finished run has measured"),
+        (runs[:7], {}, "too few seeds (1 paired, 2 needed)"),
         (runs[6:], {}, "no finished run with gelu"),
-        ([*runs, unfinished], {}, "none of its runs is finished"),
+        ([*runs, unfinished], {}, "large: no finished run with gelu"),
     ):
         text = judged(some, **claim)
-        assert text.verdict == "cannot be judged" and why in text.reasons[-1]
-    assert "excludes 1 failed or unfinished run" in text.meaning
+        assert text.verdict == "cannot be judged" and why in " ".join(text.sentences)
 
 
 def graph_of(runs, folder, **changes):
     """A study whose runs are copies of `runs`."""
     study = Study(name="mine", title="t", experiments=[{"recipe": "r.yaml", "axes": {}}], **changes)
     plans = [SimpleNamespace(folder=folder / run.id, recipe=run.recipe) for run in runs]
-    return Graph(study, tuple(Node((plan,), ()) for plan in plans), folder)
+    return Graph(study, tuple(Node(plan, ()) for plan in plans), folder)
 
 
 def test_the_report_says_whether_a_claim_was_stated_before_the_runs(runs, tmp_path):
@@ -119,9 +113,9 @@ def test_each_late_change_is_reported():
     ]
     spelled_out = {**RAF, "direction": "lower"}
     same = [stated(0, claim=RAF, comparisons=two), stated(5, claim=spelled_out, comparisons=two[::-1])]
-    assert preregistration(Claim(**RAF), same).startswith("Stated on 2026-03-01, before") and late_changes(same) == []
+    assert preregistered_at(Claim(**RAF), same) == same[0].time and late_changes(same) == []
     runs_removed = [stated(0, claim=RAF), stated(4, claim=HIGHER), stated(0, claim=RAF)]
-    assert {preregistration(Claim(**RAF), statements) for statements in (changed, runs_removed, [])} == {""}
+    assert {preregistered_at(Claim(**RAF), statements) for statements in (changed, runs_removed, [])} == {None}
 
 
 def test_a_released_record_stays_valid_and_a_models_baseline_counts_but_the_papers_figure_does_not():
@@ -151,4 +145,4 @@ def test_each_of_several_claims_has_its_own_family_date_and_verdict(tmp_path):
     assert data["caveats"][0] == "The claims were changed after 30 of the study's runs were finished."
     for file in ("report.md", "report.html"):
         text = (tmp_path / "mine" / file).read_text("utf-8")
-        assert (text.count("Stated on"), text.count("This claim was not stated before")) == (2, 1)
+        assert (text.count("Stated on"), text.count(NOT_PREREGISTERED)) == (2, 1)

@@ -2,6 +2,7 @@
 
 from actbench.analysis.cohorts import cohorts
 from actbench.analysis.labels import label, labels
+from actbench.analysis.results import compare_runs
 from support import fake_runs
 from support.faults import refusal
 
@@ -91,13 +92,13 @@ def test_a_newer_run_replaces_its_repeat(tmp_path):
 def test_a_baseline_is_named_by_its_label_or_by_an_activation_that_one_variant_has(tmp_path):
     runs = [fake_runs.pretrain(tmp_path, "raf", options={"init": init}) for init in ("relu", "tanh")]
     runs.append(fake_runs.pretrain(tmp_path, "gelu", options={"approximate": "tanh"}))
-    (cohort,) = cohorts(runs)
-    assert cohort.find_variant("gelu") is cohort.variants[0]
-    assert cohort.find_variant("raf (init=relu)") is cohort.variants[1]
-    assert cohort.find_variant("raf") is None and "raf (init=relu), raf (init=tanh)" in cohort.why_not_found("raf")
-    assert "did you mean 'gelu (approximate=tanh)'" in cohort.why_not_found(
-        "gelu (approximate=erf)", may_be_mistyped=True
-    )
+    results = compare_runs(runs, "gelu")
+    (setup,) = results.sides
+    found = {name: results.find(name, setup) for name in ("gelu", "raf (init=relu)", "raf")}
+    assert found == {"gelu": "gelu (approximate=tanh)", "raf (init=relu)": "raf (init=relu)", "raf": None}
+    assert "raf (init=relu), raf (init=tanh)" in results.why_not_found("raf", setup)
+    hint = results.why_not_found("gelu (approximate=erf)", setup, may_be_mistyped=True)
+    assert "did you mean 'gelu (approximate=tanh)'" in hint
 
 
 def test_a_users_activation_is_called_by_its_class_and_distinguished_by_the_files_content(tmp_path):
@@ -107,7 +108,8 @@ def test_a_users_activation_is_called_by_its_class_and_distinguished_by_the_file
         run.info["code"] = {"layers.0": f"the file's hash {run.seed}"}
     (cohort,) = cohorts(runs[:1])
     assert cohort.variants[0].label == "Cube (scale=2)"
-    assert cohort.find_variant("some/where/mine.py:Cube") is cohort.variants[0]
+    results = compare_runs(runs[:1], "some/where/mine.py:Cube")
+    assert list(results.baselines.values()) == ["Cube (scale=2)"]
     assert all(variant.label.startswith("Cube (scale=2) #") for variant in cohorts(runs)[0].variants)
 
 

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+from actbench.analysis.cohorts import cohorts, named_variants
 from actbench.analysis.curves import X, curves_over_training, recorded_slots, slot_curves
 from actbench.analysis.model_curves import REFERENCES, chosen_slots, curves_of_files, curves_of_runs, shape
 from actbench.report.figures.activations import between_models, between_slots, drift, plot_by_layer
@@ -89,10 +90,10 @@ def test_missing_or_unfitting_coefficients_are_refused(tmp_path):
         assert words in refusal(slot_curves, learned(run, numerator=numerator, denominator=[0.0] * 4))
     assert "slot layers.0: coefficients" in refusal(slot_curves, learned(run, numerator=[0.0] * 6))
     assert f"{unfinished.id} recorded no activations" in refusal(slot_curves, unfinished)
-    assert "logged no coefficients (its activations have none)" in refusal(trajectories, [unfinished])
+    assert "logged no coefficients (its activations have none)" in refusal(trajectories, {"raf": [unfinished]})
     log_coefficients(run, {10: {"layers.0": {"numerator": {"mean": 0.0, "std": 1.0}}}, 11: {}})
     assert "individual coefficients were not logged" in refusal(curves_over_training, run, 9)
-    assert "metrics.jsonl: damaged" in refusal(trajectories, [run])
+    assert "metrics.jsonl: damaged" in refusal(trajectories, {"raf": [run]})
 
 
 def test_models_are_labelled_by_their_differences(tmp_path):
@@ -167,7 +168,7 @@ def test_every_coefficient_goes_from_its_start_to_its_end(tmp_path):
     runs = [fake_runs.pretrain(tmp_path, "poly_relu", seed, layers=1) for seed in (0, 1)]
     for run, bias in zip(runs, (0.5, 2.5), strict=True):
         log_coefficients(run, {n: {"layers.0": {"weight": [1.0, 2.0, 3.0 * n], "bias": bias}} for n in (1, 2)})
-    paths = trajectories(runs)
+    paths = trajectories({"poly_relu": runs})
     assert (paths[2].coefficient, paths[2].steps) == ("weight[2]", [0, 1, 2])
     assert paths[2].values == pytest.approx([1 / 3, 3, 6])
     assert coefficients_table(paths).rows[-1].values["last"] == {"mean": 1.5, "sd": pytest.approx(2**0.5)}
@@ -176,7 +177,9 @@ def test_every_coefficient_goes_from_its_start_to_its_end(tmp_path):
 def test_coefficients_of_other_tasks_are_neither_dropped_nor_pooled(tmp_path):
     parent = fake_runs.pretrain(tmp_path, "prelu", layers=1)
     runs = [parent, *(finetuned(tmp_path, parent, task) for task in ("cola", "rte"))]
-    paths = trajectories([log_coefficients(run, {1: {"layers.0": {"slope": 0.5}}}) for run in runs])
+    for run in runs:
+        log_coefficients(run, {1: {"layers.0": {"slope": 0.5}}})
+    paths = trajectories({name: list(each.runs.values()) for name, each in named_variants(cohorts(runs)).items()})
     assert [path.activation for path in paths] == ["bert-nano: prelu", "cola: prelu", "rte: prelu"]
 
 
@@ -187,13 +190,13 @@ def test_several_sets_of_coefficients_are_averaged(tmp_path):
         ("swish_beta", {}, {"beta": {"mean": 0.5, "std": 0.1, "min": 0.0, "max": 1.0}}, [0.5]),
     ):
         run = log_coefficients(fake_runs.pretrain(tmp_path, activation, options=options), {10: {"layers.0": values}})
-        assert [path.values[-1] for path in trajectories([run])] == pytest.approx(means)
+        assert [path.values[-1] for path in trajectories({"f": [run]})] == pytest.approx(means)
 
 
 def test_coefficients_per_channel_are_a_band_and_one_row(tmp_path, monkeypatch):
     run = fake_runs.pretrain(tmp_path, "prelu", options={"sharing": "channel"}, layers=1)
     slopes = np.array(recorded_slots(run)[0]["final"]["slope"]).ravel()
-    paths = trajectories([log_coefficients(run, {10: {"layers.0": {"slope": slopes.tolist()}}})])
+    paths = trajectories({"prelu": [log_coefficients(run, {10: {"layers.0": {"slope": slopes.tolist()}}})]})
     (row,) = coefficients_table(paths).rows
     assert row.values["channels"] == {"min": slopes.min(), "max": slopes.max()}
     over_training, learned = (collected(monkeypatch, f"figures.{name}") for name in ("coefficients", "activations"))
@@ -210,7 +213,7 @@ def test_a_users_coefficient_per_channel_is_summarised_too(tmp_path):
     """Nothing but its size says that it has one value for each channel."""
     values = np.linspace(0, 1, fake_runs.WIDTH).tolist()
     run = log_coefficients(fake_runs.pretrain(tmp_path, "relu", layers=1), {10: {"layers.0": {"gain": values}}})
-    (path,) = trajectories([run])
+    (path,) = trajectories({"f": [run]})
     assert (path.values, path.extremes) == (pytest.approx([0.5]), ([0], [1]))
 
 

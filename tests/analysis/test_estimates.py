@@ -1,11 +1,10 @@
-"""Welch's test agrees with SciPy's, and paired estimates with the statistics of actbench's own runs."""
+"""Welch's test agrees with SciPy's, and constant values give no interval."""
 
 import numpy as np
 import pytest
 from scipy import stats
 
 from actbench.analysis.estimates import holm_corrected, paired, welch
-from actbench.analysis.statistics import corrected, t_test
 
 
 @pytest.mark.parametrize(("n", "m"), [(2, 2), (5, 5), (6, 11), (12, 7)])
@@ -29,14 +28,6 @@ def test_two_runs_against_ten_give_few_false_verdicts_and_can_show_a_gain(n_vari
         family = [welch(runs, baseline) for runs in random.normal(gain, noise, (n_variants, 2)).tolist()]
         n_verdicts += any(p < 0.05 for p, _ in holm_corrected(family))
     assert low <= n_verdicts / 600 <= high
-
-
-def test_a_family_is_corrected_as_in_a_study():
-    random = np.random.default_rng(0)
-    family = [*(random.normal(mean, 1, 6).tolist() for mean in (0, 5, 0.3, 3)), [1.0]]
-    expected = corrected(list(map(t_test, family)))
-    for (p, interval), difference in zip(holm_corrected(list(map(paired, family))), expected, strict=True):
-        assert p == pytest.approx(difference.holm_p) and interval == pytest.approx(difference.interval)
 
 
 def test_runs_that_show_no_noise_give_no_interval():

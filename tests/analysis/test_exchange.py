@@ -10,8 +10,9 @@ import numpy as np
 import pytest
 
 from actbench.analysis.exchange import Worth, in_tokens
-from actbench.analysis.statistics import corrected, t_test
-from actbench.report.tables.worth import worth_sentence
+from actbench.analysis.verdicts import SIGNIFICANT
+from actbench.report.tokens import worth_sentence
+from support.rows import family_of
 
 TRIALS = int(os.environ.get("ACTBENCH_TEST_TRIALS", "1000"))
 BUDGETS = 1.5
@@ -19,8 +20,8 @@ NOISE = np.array([1.0, -1.2, 0.8, -0.9, 1.1, -0.8])
 
 
 def worth(gains, costs, other_tests=()):
-    tested, *_ = corrected([t_test(-np.asarray(gains)), *map(t_test, other_tests)])
-    return in_tokens(list(gains), list(costs), BUDGETS, tested), tested
+    tested, *_ = family_of(-np.asarray(gains), *other_tests)
+    return in_tokens(tested, list(costs), BUDGETS), tested
 
 
 def test_half_of_what_the_smaller_budget_costs_is_worth_the_root_of_the_budgets_ratio():
@@ -47,7 +48,7 @@ def test_the_worth_never_contradicts_the_corrected_verdict():
     for _ in range(200):
         gains, *others = rng.normal(0.01, 0.01, (3, 6))
         result, tested = worth(gains, rng.normal(0.15, 0.01, 6), others)
-        assert (result.verdict != "not shown") == tested.is_significant
+        assert (result.verdict != "not shown") == (tested.verdict in SIGNIFICANT)
         verdicts.add(result.verdict)
     assert verdicts >= {"more", "not shown"}
 

@@ -5,10 +5,9 @@ import json
 import numpy as np
 import pytest
 
-from actbench.analysis.claims import Claim, judge
-from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.layer_shapes import layer_effect
 from support import fake_runs
+from support.rows import judged
 
 X = np.linspace(-3, 3, 61)
 
@@ -40,9 +39,9 @@ def test_frozen_or_flat_functions_do_not_differ(curve):
     assert layer_effect(np.array([[curve] * 2] * 6))[:2] == (0, 1)
 
 
-def test_a_claim_about_shapes_needs_six_seeds_of_a_function_that_learns(tmp_path):
+def test_a_claim_about_shapes_needs_a_function_that_learns(tmp_path):
     def verdict(activation, some):
-        return judge(Claim(text="They differ.", activation=activation, about="shapes"), compare_runs(some, "gelu"))[0]
+        return judged(some, activation=activation, about="shapes").verdict
 
     runs = fake_runs.pairs(tmp_path, layers=2, steps=5)
     assert verdict("raf", runs) == "not supported"
@@ -53,4 +52,4 @@ def test_a_claim_about_shapes_needs_six_seeds_of_a_function_that_learns(tmp_path
         file.write_text(json.dumps(recorded))
         fake_runs.reseal(run)
     assert verdict("raf", runs) == "supported"
-    assert verdict("raf", runs[:-1]) == verdict("gelu", runs) == "cannot be judged"
+    assert verdict("raf", runs[:7]) == verdict("gelu", runs) == "cannot be judged"

@@ -27,4 +27,4 @@ def test_a_seed_counts_once_however_many_experiments_have_it():
 def test_opposite_effects_are_not_averaged(pooled, by_setup, better, verdict):
     """The means are in standard errors."""
     estimates = [Estimate(mean, 1.0, 5) for mean in by_setup]
-    assert pooled_verdict(Estimate(pooled, 1.0, 5), estimates, 6, better) == verdict
+    assert pooled_verdict(Estimate(pooled, 1.0, 5), estimates, better) == verdict

@@ -4,12 +4,26 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from actbench.analysis.task_means import mean_difference, shared_draws, task_means
+from actbench.analysis.compare import compare
+from actbench.analysis.grids import shared_draws
+from actbench.analysis.rows import Comparison, Observation, Setup
 from support.paths import ROOT
 
 # Points, in the difference of the means of eight tasks with 100 examples: what a draw does to all pairs, and the rest.
 # A two-way analysis of variance of docs/results/record/raft-tasks-follow-ups.csv gives them, and no effect of the seed.
 SD_OF_DRAW, SD_OF_REST = 0.41, 0.88
+
+
+def mean_difference(mine, base, tasks):
+    """Both sides have their values by task and by (seed, draw)."""
+    setup = Setup("model", tasks=tuple(tasks))
+    observations = [
+        Observation(setup=setup, activation=label, seed=seed, repeat=draw, task=task, value=value)
+        for label, side in (("mine", mine), ("base", base))
+        for task in side
+        for (seed, draw), value in side[task].items()
+    ]
+    return compare(observations, [Comparison(setup, "mine", "base")])[0]
 
 
 def test_draws_are_averaged_before_tasks_and_a_seed_needs_all_tasks_and_a_partner():
@@ -18,7 +32,6 @@ def test_draws_are_averaged_before_tasks_and_a_seed_needs_all_tasks_and_a_partne
     difference = mean_difference(raf, gelu, ["a", "b"])
     assert (difference.mean, difference.pairs, difference.dropped) == (2, 2, 1)
     assert difference.interval == pytest.approx(stats.ttest_1samp([1, 3], 0).confidence_interval())
-    assert task_means(gelu, ["a", "b"]) == {"a": 22.5, "b": 55}
 
 
 def coverage(seeds, studies=2000, gain=0.5):

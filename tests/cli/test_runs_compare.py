@@ -5,6 +5,7 @@ import json
 import pytest
 from scipy import stats
 
+from actbench.analysis.results import compare_runs
 from actbench.analysis.two_runs import side_by_side
 from actbench.cli.options import find_runs
 from actbench.config.reading.resolve import read_recorded
@@ -39,13 +40,16 @@ def test_the_reason_why_runs_are_no_pair(tmp_path):
         run.info["recipe"]["model"]["ffn_in_std"] = "as_released"
     assert "initialised at different scales, as in RAFT's code" in side_by_side(*runs[1:])["why"]
     assert side_by_side(*runs[:2])["pair"]
-    assert any(sentence.startswith("bert-nano: the feed-forward input weights") for sentence in caveats(runs, "gelu"))
+    assert any(
+        sentence.startswith("bert-nano: the feed-forward input weights")
+        for sentence in caveats(compare_runs(runs, "gelu"))
+    )
 
 
 def test_a_budget_in_minutes_is_named_as_a_second_difference(tmp_path):
     runs = [pretrain(tmp_path, activation, recipe={"budget": {"minutes": 1.0}}) for activation in ("gelu", "raf")]
     assert "a pair by time" in side_by_side(*runs)["why"] and "the budget is in minutes" in " ".join(
-        caveats(runs, "gelu")
+        caveats(compare_runs(runs, "gelu"))
     )
     tuned = (finetune(tmp_path, runs[0], settings={"tune": mode}) for mode in ("full", "bitfit"))
     assert side_by_side(*tuned)["why"] == "a pair: they differ in what is tuned alone"
@@ -84,11 +88,11 @@ def test_runs_are_paired_by_seed_each_once_and_without_the_tuning_runs_of_a_grid
     runs = fake_runs.over_seeds(tmp_path, losses) + [pretrain(tmp_path, name, 10**6) for name in losses]
     folders = [run.folder for run in (*runs, runs[0])]
     done = command("runs", "test", *folders, "--difference", "0.02", "--power", "0.9", "--json")
-    results, differences, seeds, _ = json.loads(done.stdout)["tables"]
-    assert results["notes"] == [] and "tried the points of a grid" in done.stderr
+    _, differences = json.loads(done.stdout)["tables"]
+    assert "tried the points of a grid" in done.stderr
     p_value = stats.ttest_rel(losses["raf"], losses["gelu"]).pvalue
     assert differences["rows"][0]["difference"]["p_value"] == pytest.approx(p_value)
-    assert (seeds["rows"][0]["power"], seeds["rows"][0]["seeds_needed"]["difference"]) == (0.9, 0.02)
+    assert differences["rows"][0]["seeds_needed"]["difference"] == 0.02 and "90% power" in str(differences["notes"])
 
 
 def test_an_expression_selects_what_is_tested_and_bad_options_are_refused(tmp_path):
@@ -105,7 +109,6 @@ def test_an_expression_selects_what_is_tested_and_bad_options_are_refused(tmp_pa
         "--baseline gleu": "did you mean 'gelu'?",
         "--where kind=finetun": "matches 'kind=finetun'",
         f"{runs[0].id} --where kind=pretrain": "not both",
-        fake_runs.similarity(tmp_path, runs[0]).id: "analyses have no result to compare",
     }.items():
         assert message in command(*words, *options.split(), check=2).stderr
 
@@ -133,17 +136,17 @@ def test_runs_at_tuned_learning_rates_are_compared_and_no_others_join_them(tmp_p
     at_rate(tmp_path, "gelu", 1e-3, [5.0] * 6)
     at_rate(tmp_path, "raf", 2e-3, [4.9 + noise for noise in fake_runs.NOISE])
     command("compare", "--runs", tmp_path, "-o", tmp_path / "a.svg", check=2)  # nothing says why the rates differ
-    for activation, losses in {"gelu": (5.0, 5.1), "raf": (5.0, 4.9)}.items():
-        for lr, loss in zip((1e-3, 2e-3), losses, strict=True):
+    for activation, losses in {"gelu": (5.1, 5.0, 5.1, 5.2), "raf": (5.1, 5.0, 4.9, 5.0)}.items():
+        for lr, loss in zip((5e-4, 1e-3, 2e-3, 8e-3), losses, strict=True):
             at_rate(tmp_path, activation, lr, [loss], first_seed=10**6)
     at_rate(tmp_path, "raf", 4e-3, [6.0] * 6)
     assert verdicts_of(tmp_path) == verdicts_of(tmp_path, "--where", "seed<6") == {("raf", "gelu"): "better"}
     (table,) = json.loads(command("compare", "--runs", tmp_path, "-o", tmp_path / "a.svg", "--json").stdout)["tables"]
-    assert table["rows"][0]["loss_difference"]["mean"] == pytest.approx(-0.1, abs=1e-3)
+    assert table["rows"][1]["difference"]["mean"] == pytest.approx(-0.1, abs=1e-3)
 
 
 def test_a_function_that_alone_was_tuned_gets_no_verdict(tmp_path):
     fake_runs.pairs(tmp_path, layers=1, steps=20, recipe={"optimizer": {"lr": 1e-3}})
     for activation, verdict in (("raf", "no verdict"), ("gelu", "better")):
-        fake_runs.grid(tmp_path, activation, {1e-3: 5.0, 2e-3: 5.1}, layers=1, steps=20)
+        fake_runs.grid(tmp_path, activation, {5e-4: 5.1, 1e-3: 5.0, 2e-3: 5.1}, layers=1, steps=20)
         assert verdicts_of(tmp_path) == {("raf", "gelu"): verdict}

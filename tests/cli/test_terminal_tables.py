@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from actbench.analysis.claims import Claim
+from actbench.analysis.plan import Claim
 from actbench.report.tables import layout
 from support import fake_runs, nli_files, request_files, trainer_logs
 from support.studies import Here, experiment
@@ -119,7 +119,7 @@ def test_tables_of_logs_fits_and_benchmarks(shown, tmp_path):
 @pytest.mark.slow
 def test_tables_of_a_study_and_a_trial(shown, study_file, tiny_recipe, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.report.sections.Contents.sections", lambda *_: [])
+    monkeypatch.setattr("actbench.report.page.sections", lambda *_: [])
     recipe = tiny_recipe("gpt", name=LONG, budget={"steps": 2}, model={"n_layers": 1})
     claim = Claim(text="SiLU beats GELU in a decoder that has read the notes of all my lectures.", activation="silu")
     experiments = [experiment("gpt.yaml", ["gelu", "silu"], seeds=range(6))]

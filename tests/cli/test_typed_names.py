@@ -11,7 +11,6 @@ import actbench
 from actbench.activations import Activation, available, create, get, register, registry
 from actbench.activations.spelling import is_formula
 from actbench.activations.swapping.record import SwapRecord
-from actbench.analysis.cohorts import cohorts
 from actbench.config import load_recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.placement import find_copy
@@ -23,6 +22,7 @@ from actbench.verdict.summary import summarise
 from support import fake_runs
 from support.commands import command
 from support.faults import refusal
+from support.rows import found
 
 GPT = Path("femto/gpt")
 STUDY = """
@@ -99,7 +99,8 @@ def test_only_takes_the_spellings(write, tmp_path, tiny_recipe):
 def test_a_verdict_finds_its_baseline_in_any_spelling(write):
     rows = [f"{name},{seed},{3 + seed / 10 + len(name) / 100}" for name in ("raf", "poly_norm") for seed in range(3)]
     table = write("\n".join(["function,seed,val_loss", *rows]), "runs.csv")
-    assert summarise([table], baseline="PolyNorm", metric=None, better=None, by=None).baseline == "poly_norm"
+    summary = summarise([table], baseline="PolyNorm", metric=None, better=None, by=None)
+    assert {each.against for each in summary.comparisons} == {"poly_norm"}
 
 
 def test_what_a_figure_calls_an_activation_can_be_typed():
@@ -125,8 +126,7 @@ def test_stored_runs_are_found_in_any_spelling(tmp_path):
         return sorted(actbench.runs(where, tmp_path)["activation"])
 
     runs = [fake_runs.pretrain(tmp_path, name) for name in ("gelu", "poly_norm", "raf")]
-    (cohort,) = cohorts(runs)
-    assert cohort.find_variant("PolyNorm(order=3)").label == cohort.find_variant("PolyNorm").label == "poly_norm"
+    assert found(runs, "PolyNorm(order=3)") == found(runs, "PolyNorm") == "poly_norm"
     assert selected("activation=PolyNorm or activation=GELU") == ["gelu", "poly_norm"]
     assert selected("activation!=RAF") == ["gelu", "poly_norm"]
 

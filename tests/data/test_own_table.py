@@ -9,7 +9,7 @@ import torch
 import transformers
 import yaml
 
-from actbench.analysis.from_runs import _defect
+from actbench.analysis.results import compare_runs
 from actbench.config.table import TableSection
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tasks.table import labels_of, load_table, own_table_in, table_name
@@ -211,7 +211,7 @@ def test_predictions_tests_and_exports_keep_the_labels(bert, tmp_path, labels):
     assert json.loads(tested.stdout)["results"][0]["headline"]["value"] > 0.9
     assert json.loads(tested.stdout)["results"][0]["trained_rows"] == result["train_examples"] == 36
     (test_run,) = (each for each in list_runs(runs) if each.measure == "transfer")
-    assert _defect(test_run, "raf", "score") == "a run of raf was fine-tuned on 60% of the test examples"
+    assert [each.overlap for each in compare_runs([test_run], "raf").observations] == [0.6]
 
     texts = [f"the {word} the 3" for word in WORDS.values()]
     (tmp_path / "new.csv").write_text("\n".join(["note", *texts]))

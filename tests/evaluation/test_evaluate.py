@@ -8,7 +8,7 @@ import pytest
 import torch
 
 import actbench
-from actbench.analysis.comparisons import compare_runs
+from actbench.analysis.results import compare_runs
 from actbench.data.corpus.documents import files_source
 from actbench.data.corpus.split import split_hash
 from actbench.evaluation.evaluate import evaluate
@@ -115,11 +115,11 @@ def test_a_failed_evaluation_is_a_run_that_the_report_names(study_file, tiny_rec
 def test_evaluations_of_models_with_the_same_corpus_are_paired_by_seed(tmp_path):
     models = fake_runs.over_seeds(tmp_path, {"gelu": [4.0, 4.0], "raf": [3.9, 3.9]})
     runs = [fake_runs.perplexity(tmp_path, model) for model in models]
-    _, raf = compare_runs(runs, "gelu").evaluation
-    assert (raf.difference.mean, raf.difference.pairs) == (pytest.approx(-0.1), 2)
+    (raf,) = compare_runs(runs, "gelu").comparisons
+    assert (raf.mean, raf.pairs) == (pytest.approx(-0.1), 2)
     for run in runs[2:]:
         run.info["data"]["hash"] = "another corpus"
-    assert not any(comparison.difference for comparison in compare_runs(runs, "gelu").evaluation)
+    assert not compare_runs(runs, "gelu").comparisons
 
 
 def test_blank_rows_are_not_scored(decoder, tmp_path):

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from actbench.analysis.comparisons import compare_runs
+from actbench.analysis.results import compare_runs
 from actbench.cli import evaluate as command
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tasks.squad import load_squad
@@ -111,9 +111,9 @@ def test_a_study_tests_its_fine_tuned_runs_and_repeats_only_what_is_missing(stud
     path = study(study_file, glue, *((name, glue / "MNLI" / "dev_matched.tsv") for name in ("snli", "nli")))
     outcome, graph = carry_out(path), planned(path)
     assert outcome.finished == 2 * (1 + 1 + 2) and "mnli to snli" in outcome.report.with_suffix(".md").read_text()
-    relu = compare_runs(graph.finished(), "gelu").transfer[-1]
-    assert relu.difference.pairs == 1
-    test = relu.variant.first
+    *_, relu = (each for each in compare_runs(graph.finished(), "gelu").comparisons if each.setup.kind == "transfer")
+    assert relu.pairs == 1
+    test = relu.observations[0].run
     weights = graph.runs / test.info["parent"] / "model.safetensors"
     moved = weights.rename(tmp_path / "moved")
     test.folder.rename(tmp_path / "gone")

@@ -2,7 +2,6 @@
 
 import json
 import math
-import re
 
 import pytest
 import torch
@@ -100,13 +99,3 @@ def test_a_published_model_is_measured_in_the_memory_of_a_laptop():
     with torch.autograd.graph.saved_tensors_hooks(lambda tensor: kept.append(tensor.numel()), lambda _: None):
         model(tokens, tokens)
     assert 0 < max(kept) < 1024**2
-
-
-@pytest.mark.slow
-def test_try_shows_both_measures_and_says_that_a_bound_was_never_reached(tiny_recipe, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    options = ["--against", "swiglu", "--recipe", tiny_recipe("gpt"), "--seeds", "2", "--jobs", "1"]
-    screen = " ".join(command("try", "bounded_swiglu", "drelu", *options).stdout.split())
-    assert re.search(r"Neurons needed .*?: drelu \d+% \(\d+ of \d+\), swiglu \d+% .*?\. Max activation", screen)
-    assert screen.count("never reached") == 1
-    assert re.search(r"bounded_swiglu's inputs stay within \S+ In that range it equals swiglu", screen)

@@ -10,8 +10,7 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actbench.analysis.claims import Claim, judge
-from actbench.analysis.comparisons import compare_runs
+from actbench.analysis.results import compare_runs
 from actbench.cli import evaluate as command
 from actbench.data.tasks import requests
 from actbench.evaluation.evaluate import evaluate
@@ -21,10 +20,11 @@ from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
 from actbench.evaluation.zero_shot.metrics import gives_one_answer, summarize
 from actbench.evaluation.zero_shot.scoring import Request, Scorer, windows_of
 from actbench.report.caveats import caveats
-from actbench.report.tables.scores import task_name
+from actbench.report.quantities import marked_task
 from support import fake_runs
 from support import request_files as files
 from support.faults import refusal
+from support.rows import judged
 from support.studies import carry_out, experiment, planned
 
 
@@ -44,7 +44,7 @@ def test_a_study_scores_its_decoders_and_the_command_finds_the_runs(study_file, 
     follow_up = {"eval": "zero-shot", "tasks": ["pick", "lambada", "blimp"], "data": str(data)}
     path = study_file(experiments=[experiment("gpt.yaml", ["gelu", "relu"], follow_ups=[follow_up])])
     report = carry_out(path).report.with_name("report.md").read_text()
-    assert "Zero-shot over all tasks" in report and "blimp (subset)" in report and "2 of 67 paradigms" in report
+    assert "BLiMP (subset)" in report and "2 of 67 paradigms" in report
     parent = planned(path).nodes[0].run
     capsys.readouterr()
     command.zero_shot([parent.id], "pick,lambada,blimp", data, runs=tmp_path / "runs", as_json=True)
@@ -135,13 +135,13 @@ def test_scores_are_paired_by_seed_and_kept_apart_from_fine_tuning(tmp_path):
         gain = 0.02 + 0.001 * (parent.seed % 2) if parent.activation == "raf" else 0
         runs += [parent, scored(parent, "piqa", 0.5 + parent.seed / 100 + gain)]
     family = compare_runs([*runs, fake_runs.finetune(tmp_path, runs[0], "piqa")], "gelu")
-    _, raf = family.zero_shot
-    assert (raf.difference.mean, raf.difference.pairs) == (pytest.approx(2.05), 6)
-    assert judge(Claim(text="t", activation="raf", task="piqa"), compare_runs(runs, "gelu"))[0] == "supported"
+    (raf,) = (each for each in family.comparisons if each.setup.kind == "zero-shot")
+    assert (raf.mean, raf.pairs) == (pytest.approx(2.05), 6)
+    assert judged(runs, task="piqa").verdict == "supported"
     more = [scored(run, "sciq", 0.3) for run in runs if run.kind == "pretrain"]
-    verdict, (finding,) = judge(Claim(text="t", activation="raf", task="zero-shot"), compare_runs(runs + more, "gelu"))
-    assert (verdict, finding.difference.mean) == ("supported", pytest.approx(2.05 / 2))
-    assert "piqa (10 of 20)" in " ".join(caveats(runs, "gelu"))
+    (judgement,) = judged(runs + more, task="zero-shot").judgements
+    assert (judgement.verdict, judgement.comparison.mean) == ("supported", pytest.approx(2.05 / 2))
+    assert "piqa (10 of 20)" in " ".join(caveats(compare_runs(runs, "gelu")))
 
 
 def test_greedy_means_the_likeliest_token_every_time_and_generation_agrees(scorer):
@@ -211,6 +211,5 @@ def test_scores_of_different_metrics_are_no_pair_and_few_shot_ones_are_marked(tm
     runs = [scored(parent, "piqa", 0.5) for parent in fake_runs.pairs(tmp_path, seeds=1)]
     runs[0].info["task"]["headline"], runs[1].info["task"]["headline"] = "acc", "acc_norm"
     runs[0].info["data"]["shots"] = 5
-    comparisons = compare_runs(runs, "gelu").zero_shot
-    assert [each.difference for each in comparisons] == [None, None]
-    assert {task_name(each) for each in comparisons} == {"piqa (subset, 5-shot)", "piqa (subset)"}
+    assert not compare_runs(runs, "gelu").comparisons
+    assert set(map(marked_task, runs)) == {"piqa (subset, 5-shot)", "piqa (subset)"}

@@ -7,14 +7,10 @@ from pathlib import Path
 import pytest
 
 from actbench.analysis import two_runs
-from actbench.analysis.claims import Claim
-from actbench.analysis.comparisons import PlannedComparison, compare_runs
+from actbench.analysis.results import compare_runs
 from actbench.config import load_recipe
 from actbench.evaluation.load import load
-from actbench.report.caveats import caveats
-from actbench.report.claims import claim_text
-from actbench.report.tables.differences import result_tables
-from actbench.report.tables.ranking import ranking_table
+from actbench.report.tables.comparisons import main_table
 from actbench.study import open_study
 from actbench.training.hf.export_model import export_model
 from support.faults import refusal
@@ -58,12 +54,12 @@ def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_fil
     study = study_file(baseline="softmax", claim=claim, experiments=[{"recipe": str(recall_recipe), "axes": axes}])
     done = actbench("study", "run", study, check=0)
     said = " ".join((done.stdout + done.stderr).split())
-    assert "validation loss rebased softmax 6" in said and "with rebased recalls" in said
-    (table,) = (tmp_path / "runs" / "small").rglob("pretraining.csv")
+    assert "differences from softmax in recall-nano, 6 pairs" in said
+    (table,) = (tmp_path / "runs" / "small").rglob("main.csv")
     rows = list(csv.DictReader(table.read_text(encoding="utf-8").splitlines()))
-    assert [(row["activation"], row["accuracy_percent.seeds"]) for row in rows] == [("softmax", "6"), ("rebased", "6")]
+    assert [row["activation"] for row in rows if row["accuracy_percent"]] == ["softmax", "rebased"]
     report = (tmp_path / "runs" / "small" / "report.md").read_text(encoding="utf-8")
-    assert "| × softmax |" in report and "at least 100 M" not in report
+    assert "recalled, %" in report and "at least 100 M" not in report
     run = "recall-nano-rebased-s0"
     assert "cannot read a text" in actbench("eval", "perplexity", run, check=2).stderr
     assert "no feed-forward blocks" in actbench("analyze", "rank", run, check=2).stderr
@@ -87,24 +83,15 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
     for activation in ("gelu", "relu"):
         for attention in ("softmax", "based"):
             runs.append(train(recipe, f"model.activation.name={activation}", f"model.attention={attention}"))
-    partners = {each.variant.label: each.partner.label for each in compare_runs(runs, "gelu").all if each.partner}
+    partners = {each.activation: each.against for each in compare_runs(runs, "gelu").comparisons}
     assert partners == {
         "relu": "gelu",
         "gelu (based attention)": "gelu",
         "relu (based attention)": "gelu (based attention)",
     }
-    said = " ".join(caveats(runs, "gelu"))
-    assert "the same attention as gelu (based attention) are compared with it" in said
+    assert "is relative to gelu (based attention)" in str(main_table(compare_runs(runs, "gelu")).notes)
     assert two_runs.side_by_side(runs[0], runs[1])["why"].endswith("differ in the attention alone")
     assert "the activation and the attention" in two_runs.side_by_side(runs[0], runs[3])["why"]
-
-    both = "relu (based attention)"
-    family = compare_runs(runs, "gelu", stated=[PlannedComparison(activation=both, against="gelu")])
-    assert "than gelu (based attention)," in claim_text(Claim(text="It is better.", activation=both), family).tested
-    tables = {table.name: table.to_text(300) for table in [ranking_table(family, ()), *result_tables(family)]}
-    for name in ("league", "pretraining-differences"):
-        assert f"{both} − gelu (based attention)" in tables[name]
-    assert family.all[-1].stated and family.all[-1].partner.label == "gelu"
 
 
 @pytest.mark.parametrize(

@@ -57,12 +57,7 @@ def test_a_package_imports_only_from_those_below_it():
         assert top != "actbench" or not below or below[0] in allowed, place
 
 
-DECIDING = {
-    *("decide", "on_claim", "lies_within"),
-    *("holm", "holm_corrected", "corrected"),
-    *("t_test", "paired", "paired_difference", "mean_difference", "pair_up", "welch", "permutation_p"),
-}
-ASKING = {"is_significant", "is_level", "loss_verdict", "is_within_margin"}
+DECIDING = {"verdict_on", "on_claim", "lies_within", "why_no_verdict", "holm", "holm_corrected", "paired", "welch"}
 
 
 def test_only_the_analysis_tests_corrects_and_decides():
@@ -72,7 +67,7 @@ def test_only_the_analysis_tests_corrects_and_decides():
         for name in imported_names(file):
             assert not name.startswith("actbench.analysis.") or name.rpartition(".")[2] not in DECIDING, (file, name)
         source = file.read_text(encoding="utf-8")
-        assert not re.search(rf"\.({'|'.join(ASKING)})\b|\.verdict\(Policy|\bttest_", source), file
+        assert not re.search(r"\bttest_", source), file
 
 
 def run_time_nodes(node):
@@ -191,7 +186,7 @@ def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path):
 
 @pytest.mark.slow
 def test_activations_and_tables_can_be_imported_without_torch():
-    for module, heavy in (("activations", {"torch", "numpy"}), ("report.tables.differences", {"torch", "matplotlib"})):
+    for module, heavy in (("activations", {"torch", "numpy"}), ("report.tables.comparisons", {"torch", "matplotlib"})):
         code = f"import sys, actbench.{module}; assert not {heavy} & set(sys.modules)"
         subprocess.run([sys.executable, "-c", code], check=True)
 

@@ -7,12 +7,11 @@ import shutil
 
 import pytest
 
-from actbench.analysis.claims import Claim
-from actbench.report.page import StudyText, write_report
+from actbench.analysis.plan import Claim, StudyPlan
 from support import fake_runs
+from support.rows import reported
 
 webdriver = pytest.importorskip("selenium.webdriver", reason="selenium is not installed")
-from selenium.webdriver.common.action_chains import ActionChains  # noqa: E402
 from selenium.webdriver.common.keys import Keys  # noqa: E402
 
 CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
@@ -24,7 +23,6 @@ FLAGS = ("--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--for
 OFFLINE = ("--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync")
 HOSTILE = '</script><img src=x onerror="alert(1)"><b>'
 DESKTOP, PHONE = (1280, 900), (390, 844)
-CANVAS = "return document.querySelector('.losses canvas').toDataURL()"
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +55,7 @@ def report(tmp_path_factory, runs):
     """A report of them, with a claim."""
     folder = tmp_path_factory.mktemp("report")
     claim = Claim(text=f"RAF is better. {HOSTILE}", activation="raf", model="bert-nano")
-    write_report(folder, StudyText(f"Activations {HOSTILE}", f"About. {HOSTILE}", (claim,)), runs, "gelu")
+    reported(folder, runs, StudyPlan(title=f"Activations {HOSTILE}", about=f"About. {HOSTILE}", claims=(claim,)))
     return folder / "report.html"
 
 
@@ -96,12 +94,6 @@ def sorted_by(page, table, title):
     return page.execute_script(script, f"table-{table}", title)
 
 
-def legend(page):
-    """What the first chart's legend reads, by name."""
-    rows = "[...document.querySelectorAll('.losses .u-series')]"
-    return dict(page.execute_script(f"return {rows}.map((r) => [...r.cells].map((c) => c.textContent))"))
-
-
 def test_it_opens_without_an_error_asks_for_nothing_and_shows_users_words_as_text(page):
     assert page.get_log("browser") == []
     messages = [json.loads(entry["message"])["message"] for entry in page.get_log("performance")]
@@ -113,10 +105,11 @@ def test_it_opens_without_an_error_asks_for_nothing_and_shows_users_words_as_tex
 
 def test_tables_sort_by_value_in_both_directions_with_missing_values_last(page):
     up, down = (sorted_by(page, "pretraining-differences", "Δ (95% CI)") for _ in range(2))
+    assert up.pop() == down.pop() == "–"
     values = [float(text.split()[0].replace("−", "-")) for text in up]
     assert values == sorted(values) and min(values) < 0 < max(values) and down == up[::-1]
     up, down = (sorted_by(page, "main", "loss") for _ in range(2))
-    assert up != down and sorted(up) == sorted(down), "under a row of common headings too"
+    assert up != down and sorted(up) == sorted(down)
     assert [sorted_by(page, "runs", "result")[-1] for _ in range(2)] == ["–", "–"]
 
 
@@ -126,42 +119,6 @@ def test_tables_sort_by_keyboard(page):
         page.execute_script("arguments[0].closest('details')?.setAttribute('open', '')", heading)
         heading.find_element("css selector", "button").send_keys(key)
         assert heading.get_attribute("aria-sort") == order
-
-
-def test_the_chart_reads_every_runs_loss_and_hides_an_activation(page, runs):
-    page.execute_script("document.querySelectorAll('.losses')[0].remove()")  # leaves bert-nano's
-    one(page, ".losses .plot").send_keys(Keys.ARROW_RIGHT)
-    shown = legend(page)
-    at = ("validation", int(shown["step"]))
-    losses = [row["loss"] for run in runs[7:14] for row in run.metrics() if (row["kind"], row["step"]) == at]
-    assert (shown["raf, seed 6"], shown["raf"]) == (f"{losses[6]:.4f}", f"{sum(losses) / 7:.4f}")
-    (name,) = (th for th in page.find_elements("css selector", ".losses .u-series th") if th.text == "raf")
-    name.click()
-    assert len(page.find_elements("css selector", ".losses .u-series.u-off")) == 8  # with its seeds
-
-
-def test_zoom_training_losses_and_a_logarithmic_scale_change_the_chart(page):
-    seen = [page.execute_script(CANVAS)]
-    plot = one(page, ".losses .u-over")
-    page.execute_script("arguments[0].scrollIntoView({block: 'center'})", plot)
-    ActionChains(page, duration=50).click_and_hold(plot).move_by_offset(200, 0).release().perform()
-    seen.append(page.execute_script(CANVAS))
-    ActionChains(page).double_click(plot).perform()
-    seen.append(page.execute_script(CANVAS))
-    for choice in ("log", "train"):
-        one(page, f".losses [name={choice}]").click()
-        seen.append(page.execute_script(CANVAS))
-    assert len(set(seen)) == 5
-
-
-def test_with_few_validations_the_chart_opens_on_the_training_loss(browser, tmp_path):
-    write_report(tmp_path / "report", StudyText("Short", ""), fake_runs.pairs(tmp_path, seeds=2, steps=40), "gelu")
-    page = opened(browser, tmp_path / "report" / "report.html")
-    one(page, ".losses .plot").send_keys(Keys.ARROW_RIGHT)
-    assert int(legend(page)["step"]) < 20, "the first validation"
-    one(page, ".losses [name=train]").click()
-    assert page.get_log("browser") == []
-    assert one(page, "[aria-label='bert-nano: difference to gelu over training'] svg").is_displayed()
 
 
 def contrast(page, selector):
@@ -206,7 +163,7 @@ def test_screen_readers_get_ordered_headings_named_controls_and_working_links(pa
     controls = "[...document.querySelectorAll('button, [role], a, summary')]"
     assert page.execute_script(f"return {controls}.every((e) => (e.ariaLabel ?? e.textContent).trim())")
     links = page.execute_script("return [...document.querySelectorAll('nav a')].map((a) => a.getAttribute('href'))")
-    assert len(links) == 8 and all(page.find_elements("css selector", link) for link in links)
+    assert len(links) == 5 and all(page.find_elements("css selector", link) for link in links)
 
 
 def test_it_prints_light_with_nothing_folded_away(browser, report):

@@ -111,7 +111,7 @@ def test_try_finds_a_pasted_gelu_block_equal_to_gelu(block, tiny_recipe, monkeyp
     assert results["Usual (block)"]["difference"] == pytest.approx(0, abs=1e-6)
     assert "Bare (layer_idx=per_layer, block)" in results and "50% fewer parameters" in done.stderr
     assert "--block" in report["command"]
-    assert done.stderr.index("Usual is built as Usual(config=") < done.stderr.index("training ")
+    assert done.stderr.index("Usual is built as Usual(config=") < done.stderr.index("[1/")
     run = Run(next(Path("runs").glob("*-bare-s0-*")))
     assert load(run).layers[0].feed_forward.block.module.last.any()
     assert "no curve" in command("plot", "activations", run.id, "-o", "curve.svg", check=2).stderr
@@ -146,7 +146,8 @@ def test_a_new_block_stands_against_the_old_one_of_the_same_name(tiny_recipe, wr
     done = command("try", "new.py:Usual", *words)
     report = json.loads(done.stdout)
     old, new = report["results"]
-    assert f"{old['activation']} is old.py:Usual" in done.stderr and f"{new['activation']} is new.py:" in done.stderr
+    page = Path(report["report"]).read_text(encoding="utf-8")
+    assert f"{old['activation']} is old.py:Usual" in page and f"{new['activation']} is new.py:" in page
     assert (old["verdict"], new["pairs"], len(new["worth"]["shorter_runs"])) == ("baseline", 6, 6)
     assert "F.relu" in next(Path("runs", new["runs"][0]).glob("activation-*.py")).read_text()
     tables = json.loads(Path(report["report"]).with_name("tables.json").read_text())

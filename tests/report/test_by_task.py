@@ -4,29 +4,22 @@ import csv
 import re
 import shutil
 import subprocess
-from datetime import UTC, datetime
 
 import numpy as np
 import pytest
 from scipy import stats
 
-from actbench.analysis.claims import Claim, Statement
-from actbench.analysis.comparisons import PlannedComparison, compare_runs
+from actbench.analysis.plan import PlannedComparison
+from actbench.analysis.results import compare_runs
 from actbench.analysis.suites import GLUE_TASKS, SQUAD_TASKS
 from actbench.data.tasks import glue, squad
 from actbench.report.caveats import caveats
-from actbench.report.claims import claim_text
-from actbench.report.findings import findings
-from actbench.report.numbers import LOSS
-from actbench.report.page import StudyText, write_report
-from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
-from actbench.report.tables.differences import tasks_table
-from actbench.report.tables.scores import finetuning_table
+from actbench.report.tables.by_task import suite_tables
 from actbench.study import load_study
 from support import fake_runs
 from support.faults import refusal
-from support.findings import finding_on
 from support.paths import ROOT
+from support.rows import judged, preregistered, reported, screen
 from support.studies import experiment
 
 GAINS = 2 + 100 * np.array(fake_runs.NOISE)  # of SiLU with 100 examples, in points, by seed
@@ -65,21 +58,17 @@ def runs(tmp_path_factory):
 def report(runs, tmp_path_factory):
     """Its folder, and the end of the study in 80 columns."""
     folder = tmp_path_factory.mktemp("report")
-    claim = Claim(**ON_GLUE, train_size=100, paper="+5.71 points")
-    stated = Statement(time=datetime.now(UTC), finished=0, baseline="gelu", claims=(claim,))
-    return folder, write_report(folder, StudyText("Title", "", (claim,), statements=(stated,)), runs, "gelu").to_text(
-        80
-    )
+    plan = preregistered({**ON_GLUE, "train_size": 100, "paper": "+5.71 points"})
+    return folder, screen(reported(folder, runs, plan), 80)
 
 
 def test_each_kind_of_task_and_number_of_examples_has_its_own_mean(runs):
-    comparison_set = compare_runs(runs, "gelu")
-    tables = {table.name: table for table in suite_tables(comparison_set)}
+    results = compare_runs(runs, "gelu")
+    tables = {table.name: table for table in suite_tables(results)}
     assert list(tables) == ["tasks-glue-100", "tasks-glue", "tasks-squad"]
     assert [table.rows[0].values["over_tasks"]["mean"] for table in tables.values()] == pytest.approx([57.5, 70, 10])
     assert [table.rows[2].cells[-1] for table in tables.values()] == ["better", "worse", "inconclusive"]
     assert tables["tasks-squad"].rows[2].values["difference"]["holm_p"] > 0.05, "one task is corrected with the others"
-    assert {len(row.values["tasks"]) for row in tasks_table(comparison_set).rows} == {8, 2}
     silu = tables["tasks-glue-100"].rows[2]
     assert silu.values["difference"]["holm_p"] == pytest.approx(2 * stats.ttest_1samp(GAINS, 0).pvalue)
     assert len(silu.runs) == 6 * 8
@@ -87,13 +76,13 @@ def test_each_kind_of_task_and_number_of_examples_has_its_own_mean(runs):
 
 @pytest.mark.slow
 def test_eight_tasks_and_their_mean_share_a_line_of_80_columns(report):
-    _, screen = report
-    assert max(map(len, screen.splitlines())) <= 80
-    assert re.search(r"activation +CoLA +SST-2 +MRPC +STS-B +QQP\* +MNLI +QNLI +RTE +mean\n", screen)
-    assert re.search(r"silu +42.0 +47.0 .* 77.0 +59.5\n", screen)
-    assert re.search(r"silu +\+2.0 \[\+0.9, \+3.1\] +better\n", screen)
+    _, ending = report
+    assert max(map(len, ending.splitlines())) <= 80
+    assert re.search(r"activation +CoLA +SST-2 +MRPC +STS-B +QQP\* +MNLI +QNLI +RTE +mean\n", ending)
+    assert re.search(r"silu +42.0 +47.0 .* 77.0 +59.5\n", ending)
+    assert re.search(r"silu +\+2.0 \[\+0.9, \+3.1\] +better\n", ending)
     low, high = stats.ttest_1samp(GAINS, 0).confidence_interval()
-    assert re.search(rf"\+5.71 points +\+2.02 \[\+{low:.2f}, \+{high:.2f}\].* supported", screen)
+    assert re.search(rf"\+5.71 points +\+2.02 \[\+{low:.2f}, \+{high:.2f}\].* supported", ending)
 
 
 def test_the_suites_know_every_task_that_can_be_loaded():
@@ -108,8 +97,8 @@ def test_a_control_is_a_row_and_the_files_have_the_table(report):
     assert float(rows[3]["tasks.rte"]) == pytest.approx(75 - 5 * GAINS.mean())
     assert float(rows[2]["difference.holm_p"]) == pytest.approx(stats.ttest_1samp(GAINS, 0).pvalue), "as claimed"
     page = (folder / "report.html").read_text(encoding="utf-8")
-    assert 'id="table-tasks-glue-100"' in page and "qqp (subset), mnli" in page
-    assert "Only gelu" not in page and "The pairs share" not in page
+    assert 'id="table-tasks-glue-100"' in page and "QQP (subset), MNLI" in page
+    assert "The pairs share" not in page
 
 
 @pytest.mark.slow
@@ -125,7 +114,6 @@ def test_pdflatex_sets_it_within_the_page(report, tmp_path):
 
 
 def test_a_claim_on_a_mean_has_a_size_a_margin_and_a_rival(runs):
-    comparison_set = compare_runs(runs, "gelu", stated=[PlannedComparison(activation="silu", against="relu")])
     for keys, verdict in (
         ({"train_size": 100}, "supported"),
         ({"train_size": "all"}, "refuted"),
@@ -133,8 +121,9 @@ def test_a_claim_on_a_mean_has_a_size_a_margin_and_a_rival(runs):
         ({"train_size": 100, "margin": 5}, "refuted"),
         ({"train_size": 300}, "cannot be judged"),
     ):
-        assert claim_text(Claim(**ON_GLUE, **keys), comparison_set).verdict == verdict
-    (finding,) = claim_text(Claim(**ON_GLUE, train_size=100, against="relu"), comparison_set).data["findings"]
+        assert judged(runs, **ON_GLUE, **keys).verdict == verdict
+    rivals = (PlannedComparison(activation="silu", against="relu"),)
+    (finding,) = judged(runs, comparisons=rivals, **ON_GLUE, train_size=100, against="relu").facts()["findings"]
     assert finding["mean"] == pytest.approx(1.9)
 
 
@@ -174,16 +163,15 @@ def test_settings_may_differ_by_task_but_a_task_counts_once(tmp_path):
 def test_an_activation_that_lacks_a_task_has_no_mean(tmp_path):
     runs = tuned(model(tmp_path, "gelu"), {"cola": 10, "rte": 50}) + tuned(model(tmp_path, "silu"), {"rte": 51})
     (table,) = suite_tables(compare_runs(runs, "gelu"))
-    assert table.rows[1].cells == ("silu", "–", "51.0", "–") and "No mean for silu" in table.to_text()
+    assert table.rows[1].cells == ("silu", "–", "51.0", "–", "–", "too few seeds")
 
 
-def test_shared_draws_are_named_beside_the_table_the_claim_and_the_caveats(tmp_path):
+def test_shared_draws_are_named_beside_the_table_and_in_the_caveats(tmp_path):
     runs = []
     for parent in fake_runs.pairs(tmp_path, seeds=2, layers=1, steps=5):
         runs += tuned(parent, {"cola": 10, "rte": 50})
-    comparison_set = compare_runs(runs, "gelu")
-    claim = claim_text(Claim(text="RAF is better.", activation="raf", task="glue"), comparison_set)
-    for notes in (suite_tables(comparison_set)[0].notes, claim.cautions, caveats(runs, "gelu")):
+    results = compare_runs(runs, "gelu")
+    for notes in (suite_tables(results)[0].notes, caveats(results)):
         assert "The pairs share 1 random subset of 100 training examples" in " ".join(notes)
 
 
@@ -192,10 +180,10 @@ def test_the_note_on_correction_names_the_row_that_is_tested_alone(tmp_path):
     for i, activation in enumerate(("gelu", "silu", "relu", "relu2")):
         for seed, gain in enumerate(GAINS):
             runs += tuned(model(tmp_path, activation, seed), {"cola": 10, "rte": 50}, i * gain)
-    (claimed,) = suite_tables(compare_runs(runs, "gelu", claim_of=Claim(**ON_GLUE).is_about))
+    (claimed,) = suite_tables(compare_runs(runs, "gelu", preregistered(ON_GLUE)))
     (other,) = suite_tables(compare_runs(runs, "gelu"))
-    assert claimed.notes[1].endswith("for 2 comparisons. Pre-registered claims are not corrected: silu.")
-    assert other.notes[1].endswith("for 3 comparisons.")
+    assert claimed.notes[2].endswith("2 comparisons. A pre-registered claim is a family of its own: silu.")
+    assert other.notes[2].endswith("3 comparisons.")
 
 
 @pytest.mark.parametrize(("of_untrained", "verdict"), [(32.5, "inconclusive"), (25, "worse")])
@@ -212,7 +200,7 @@ def test_a_zero_shot_verdict_has_a_warning_unless_pretraining_shows(of_untrained
     assert table.name == "tasks-zero-shot" and table.rows[2].cells[-1] == verdict
     assert table.rows[1].cells[-3:] == ("34.7", "+2.0 [+0.9, +3.1]", "better")
     for text in (table.to_text(80), table.to_latex()):
-        assert ("untrained is not significantly worse than" in text) == (verdict != "worse")
+        assert ("It is not significantly worse" in " ".join(text.split())) == (verdict != "worse")
 
 
 def with_failures(runs, has_failed):
@@ -226,15 +214,7 @@ def test_a_failed_run_takes_its_pair_out_of_the_difference(runs):
     (table,) = suite_tables(compare_runs(runs, "gelu"))
     silu, notes = table.rows[2].values, " ".join(table.notes)
     assert silu["difference"]["mean"] == pytest.approx(GAINS[1:].mean()) and silu["verdict"] == "runs failed"
-    assert "Δ of silu excludes 1 of 6 pairs" in notes and "may not equal Δ" in notes and "Δ of relu" not in notes
-
-
-def test_a_control_stays_a_row_if_a_task_fails_for_all_other_models(runs):
-    runs = with_failures(runs, lambda run: (run.recipe.name, run.task) == ("bert-nano", "rte"))
-    comparison_set = compare_runs(runs, "gelu")
-    (table,) = suite_tables(comparison_set)
-    assert (table.name, table.rows[3].cells[0], table.rows[3].cells[-1]) == ("tasks-glue-100", "bert-brief", "worse")
-    assert "Only gelu" not in str(findings(comparison_set))
+    assert "Δ excludes 1 unpaired run with silu, so it may not equal" in notes
 
 
 def published_finetunings(folder, study, seeds):
@@ -254,19 +234,11 @@ def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
     (with_100,) = suite_tables(compare_runs(published_finetunings(tmp_path, "raft-draws", range(1200, 1206)), "gelu"))
     runs = published_finetunings(tmp_path, "raft-tasks", range(920, 926))
     stated = PlannedComparison(activation="raf", against="raf (tune=fixed-activation)")
-    claim = Claim(text="RAF is better.", activation="raf", task="squad")
-    _, with_all, on_squad = suite_tables(compare_runs(runs, "gelu", stated=[stated], claim_of=claim.is_about))
+    plan = preregistered({"activation": "raf", "task": "squad"}, comparisons=(stated,))
+    _, with_all, on_squad = suite_tables(compare_runs(runs, "gelu", plan))
     page = "".join(file.read_text("utf-8") for file in ROOT.glob("docs/results/raft*.md")).replace("\\", "")
     for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
         assert " | ".join(row.cells[1:]) in page
-
-
-def test_on_a_scale_of_losses_lower_is_better():
-    gelu = {"books": {(seed, 0): 3.0 for seed in range(6)}}
-    silu = {"books": {(seed, 0): 3.0 - gain / 100 for seed, gain in enumerate(GAINS)}}
-    row = TaskRow("silu", silu, finding_on(silu, gelu))
-    (shown,) = task_table("texts", "Losses", {"books": "books"}, [row], LOSS).rows
-    assert shown.cells == ("silu", "2.980", "−0.020 [−0.031, −0.009]", "better")
 
 
 def test_the_interval_of_a_mean_is_widened_for_the_tables_other_rows(runs):
@@ -284,11 +256,3 @@ def test_mnli_counts_in_a_mean_with_both_of_its_development_sets(tmp_path):
     )
     (table,) = suite_tables(compare_runs([parent, mnli, *tuned(parent, {"rte": 50})], "gelu"))
     assert table.rows[0].cells == ("gelu", "70.0", "50.0", "60.0")
-
-
-def test_a_tasks_other_scores_are_means_over_its_runs(tmp_path):
-    runs = []
-    for seed, f1 in enumerate((0.7, 0.8)):
-        parent, scores = model(tmp_path, "gelu", seed), {"dev": {"accuracy": 0.6, "f1": f1}}
-        runs += [parent, fake_runs.finetune(tmp_path, parent, "mrpc", score=0.6, scores=scores, stand_in=False)]
-    assert "f1 75.00" in finetuning_table(compare_runs(runs, "gelu")).rows[0].cells

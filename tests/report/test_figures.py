@@ -11,26 +11,20 @@ from matplotlib.colors import to_hex
 from matplotlib.text import Text
 from PIL import Image
 
-from actbench.analysis.cohorts import cohorts
-from actbench.analysis.comparisons import compare_runs
-from actbench.analysis.speedups import Curve
+from actbench.analysis.losses import Curve
+from actbench.analysis.results import compare_runs
 from actbench.cli.plot import activations
 from actbench.report.figures.colours import KNOWN_COLOURS, colours
+from actbench.report.figures.differences import plot_differences
 from actbench.report.figures.drawing import LinePanel, line_figure
-from actbench.report.figures.results import (
-    Dot,
-    loss_chart,
-    mean_curve,
-    plot_curves,
-    plot_differences_over_training,
-    plot_dots,
-)
+from actbench.report.figures.losses import mean_curve, plot_curves, plot_training
 from actbench.report.figures.tuning import plot_tuning
 from actbench.report.spelling import SPELLINGS
 from support import fake_runs
 from support.commands import command
 from support.faults import full_disk, refusal
 from support.figures import collected, words
+from support.rows import family_of
 
 
 @pytest.fixture
@@ -63,7 +57,7 @@ def test_seeds_are_averaged_at_equal_fractions_of_their_training():
 
 @pytest.fixture
 def drawn(monkeypatch):
-    return collected(monkeypatch, "figures.results")
+    return collected(monkeypatch, "figures.losses")
 
 
 @pytest.mark.parametrize(("steps", "dots"), [(60, [3]), (200, [])])
@@ -73,14 +67,13 @@ def test_a_few_validations_are_dots_beside_the_curve_of_the_training_loss(drawn,
     for panel in drawn:  # against time, the seeds validate at different points
         assert [len(line.get_xdata()) for line in panel.lines if line.get_marker() == "o"] == dots
         assert min(len(line.get_xdata()) for line in panel.lines if line.get_linestyle() == "-") >= 9
-    assert loss_chart(*cohorts(runs), {"gelu": "black"})["few_validations"] == bool(dots)
 
 
 def test_the_difference_over_training_is_paired_by_seed(drawn, tmp_path):
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0, 6.0, 9.0], "raf": [4.9, 5.7]})
-    paired = [comparison for comparison in compare_runs(runs, "gelu").pretraining if comparison.difference]
-    plot_differences_over_training(paired, {"raf": "red"}, tmp_path / "d.svg")
-    _, training, validation = drawn[0].lines
+    results = compare_runs(runs, "gelu")
+    plot_training(results, results.models, tmp_path / "d.svg")
+    _, training, validation = drawn[1].lines
     assert training.get_ydata() == pytest.approx([-0.2] * 40)
     assert validation.get_ydata() == pytest.approx([-0.2] * 10)
 
@@ -166,7 +159,7 @@ def test_the_commands_read_their_options_and_write_their_files(run, tmp_path, ac
     ]
     assert results[0]["maps"][0]["values"][0] == pytest.approx([0, 4], abs=1e-5)
     assert results[1]["trajectories"][0]["steps"] == [0, 10]
-    assert results[2]["tables"][0]["title"].endswith("raf's final loss")
+    assert results[2]["tables"][0]["rows"][1]["against"] == "raf"
     assert all((tmp_path / name).exists() for name in ("plot.svg", "analyze.svg", "analyze.csv", "compare.svg"))
 
 
@@ -200,12 +193,13 @@ def test_a_function_has_one_colour_whatever_stands_beside_it_and_never_gelus():
     assert [label for label, colour in everyone.items() if colour == KNOWN_COLOURS["gelu"]] == ["gelu"]
 
 
-def test_losses_and_differences_of_a_function_have_the_same_colour(drawn, tmp_path):
+def test_losses_and_differences_of_a_function_have_the_same_colour(drawn, tmp_path, monkeypatch):
+    dots = collected(monkeypatch, "figures.differences")
     runs = fake_runs.over_seeds(tmp_path, {"mish": [5.0], "tanh": [5.1]}, layers=1)
     plot_curves(runs, tmp_path / "c.svg", ["tokens"])
     plot_curves(runs[:1], tmp_path / "c.svg", ["tokens"])
-    plot_dots([Dot("mish", 0.1, (0.0, 0.2), filled=False, text="")], "", tmp_path / "d.svg")
-    together, alone, difference = ({to_hex(line.get_color()) for line in panel.lines} for panel in drawn)
+    plot_differences(compare_runs(runs, "tanh").comparisons, tmp_path / "d.svg")
+    together, alone, difference = ({to_hex(line.get_color()) for line in panel.lines} for panel in drawn + dots)
     assert len(alone) == 1 and alone < together and alone < difference
 
 
@@ -224,12 +218,12 @@ def test_a_users_matplotlibrc_applies(run, tmp_path, actbench):
     assert all(word in own and word not in usual for word in ("#abcdef", "DejaVu Serif"))
 
 
-def test_an_interval_that_is_cut_off_ends_in_an_arrow(drawn, tmp_path):
-    intervals = [(-0.02, 0.0), (-0.02, 0.01), (-0.02, 0.02), (-5.0, 0.01), (-5.0, 5.0)]
-    plot_dots([Dot(f"f{n}", -0.01, each, False, "") for n, each in enumerate(intervals)], "", tmp_path / "d.svg")
+def test_an_interval_that_is_cut_off_ends_in_an_arrow(tmp_path, monkeypatch):
+    drawn = collected(monkeypatch, "figures.differences")
+    plot_differences(family_of([-0.01, -0.011], [-0.01, -0.012], [-1.0, 1.2]), tmp_path / "d.svg")
     left, right = drawn[0].get_xlim()
     arrows = [(line.get_marker(), *line.get_xydata()[0]) for line in drawn[0].lines if line.get_marker() in ("<", ">")]
-    assert arrows == [("<", left, 3), ("<", left, 4), (">", right, 4)]
+    assert arrows == [("<", left, 3), (">", right, 3)]
 
 
 @pytest.mark.parametrize(
@@ -254,7 +248,8 @@ def test_a_tuned_study_draws_the_loss_against_the_learning_rate(tmp_path, monkey
     losses = {"gelu": {4e-3: 5.2, 1e-3: 5.1, 2e-3: 5.0}, "raf": {1e-3: 5.3, 2e-3: 4.9}}
     grids = [fake_runs.grid(tmp_path, name, losses[name], layers=1, steps=20) for name in losses]
     panels = collected(monkeypatch, "figures.tuning")
-    plot_tuning(grids, ["optimizer.lr"], {}, tmp_path / "t.svg")
+    runs = fake_runs.pairs(tmp_path, seeds=1, layers=1, steps=20)
+    plot_tuning(compare_runs(runs, "gelu", tuning_runs=grids[0] + grids[1]), "optimizer.lr", tmp_path / "t.svg")
     drawn = {line.get_color(): list(zip(*line.get_data(), strict=True)) for line in panels[0].lines}
     assert drawn == {KNOWN_COLOURS[name]: sorted(losses[name].items()) for name in losses}
 

@@ -10,16 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from actbench.analysis.claims import Claim, Statement
-from actbench.analysis.comparisons import compare_runs
-from actbench.report.claims import claim_text
-from actbench.report.page import StudyText, write_report
-from actbench.report.short_runs import is_short
+from actbench.analysis.plan import Claim, Statement, StudyPlan
+from actbench.analysis.results import compare_runs
+from actbench.report.claims import judged_claims
 from actbench.report.tables.setup import setup_tables
 from actbench.report.tables.table import Table, number, text
-from actbench.report.tables.verdicts import verdicts_table
 from actbench.study import load_study
 from support import fake_runs
+from support.rows import preregistered, reported, screen
 
 pytestmark = pytest.mark.figures
 
@@ -32,7 +30,7 @@ def report(tmp_path_factory):
     root = tmp_path_factory.mktemp("runs")
     losses = {"gelu": [5.0] * 6, "relu2": [4.9 + noise for noise in fake_runs.NOISE]}
     runs = fake_runs.over_seeds(root, losses, name="an-encoder-of-my-lecture-notes", layers=3, steps=40)
-    write_report(root / "report", StudyText("Title", "", (CLAIM,)), runs, "gelu")
+    reported(root / "report", runs, StudyPlan(title="Title", claims=(CLAIM,)))
     return root / "report"
 
 
@@ -40,7 +38,7 @@ def report(tmp_path_factory):
 def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
     page = (report / "report.html").read_text(encoding="utf-8")
     unfolded = re.sub(r"<details.*?</details>", "", page, flags=re.DOTALL)
-    assert re.search(r'"claim supported".*\n.*\n.*>Supported<.*\n.*after 40 steps', unfolded)
+    assert ">Supported" in unfolded
     limit = "Measured after 40 steps of an-encoder-of-my-lecture-notes. An early gain may fade"
     assert limit in unfolded
     summary = (report / "report.md").read_text(encoding="utf-8").partition("# Appendix")[0]
@@ -53,15 +51,10 @@ def test_no_number_of_tokens_a_parameter_lifts_that_limit(tmp_path):
     runs = fake_runs.pairs(tmp_path, layers=1, steps=5)
     for run in runs:
         run.summary["tokens"] = 10 * run.info["model"]["parameters"]
-    comparison_set = compare_runs(runs, "gelu")
-    claim = claim_text(Claim(text="RAF wins.", activation="raf"), comparison_set)
-    differences, claims = verdicts_table(comparison_set, [claim], 0, {}).to_text().split("\nClaims\n")
+    results = compare_runs(runs, "gelu", preregistered({"activation": "raf"}))
+    differences, claims = screen(results).split("\nClaims\n")
     assert "may fade" not in differences and "may fade" in claims
-    assert "may fade" in verdicts_table(comparison_set, [], 0, {}).to_text()
-    runs[0].summary["tokens"] //= 2
-    assert is_short(runs[0])
-    runs[0].info["recipe"]["start"] = {"run": "earlier"}
-    assert not is_short(runs[0])
+    assert "may fade" in screen(compare_runs(runs, "gelu"))
 
 
 def test_a_study_ends_with_a_short_table_of_its_claims(tmp_path):
@@ -72,14 +65,14 @@ def test_a_study_ends_with_a_short_table_of_its_claims(tmp_path):
         activation = recipe.model.activation.name
         runs.append(fake_runs.pretrain(tmp_path, activation, recipe.seed, name=recipe.name, layers=1, steps=steps))
     stated = Statement(time=datetime.now(UTC), finished=0, baseline="gelu", claim=None, claims=study.claims)
-    comparison_set = compare_runs(runs, "gelu", stated=study.comparisons)
-    claims = [claim_text(claim, comparison_set, [stated]) for claim in study.claims]
-    screen = verdicts_table(comparison_set, claims, 0, {}).to_text(80)
-    differences, last = screen.split("\nClaims\n")
-    assert max(map(len, screen.splitlines())) <= 80 and len(last.splitlines()) <= 22
+    plan = StudyPlan(claims=tuple(study.claims), comparisons=tuple(study.comparisons), statements=(stated,))
+    results = compare_runs(runs, "gelu", plan)
+    ending = screen(results, 80)
+    differences, last = ending.split("\nClaims\n")
+    assert max(map(len, ending.splitlines())) <= 80 and len(last.splitlines()) <= 22
     assert len(re.findall(r"\] +(?:< )?0\.\d+  better$", differences, re.MULTILINE)) >= 9
-    for claim in claims:
-        assert re.search(rf"{re.escape(claim.text)}\s+{re.escape(claim.row.ours)} +{claim.word} ", last)
+    for each in judged_claims(results):
+        assert re.search(rf"{re.escape(each.claim.text)}\s+[−+].* {each.word} ", last)
 
 
 def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_path):
@@ -92,7 +85,7 @@ def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_pa
         run.info["data"]["vocabulary_size"] = 1999  # fewer than the recipe asks for
     runs.append(fake_runs.finetune(tmp_path, runs[0], "rte"))
     runs[-1].info["finetune"]["length"] = 128
-    pretraining, finetuning = setup_tables(compare_runs(runs, "gelu", ["optimizer.lr"]))
+    pretraining, finetuning = setup_tables(compare_runs(runs, "gelu", chosen=["optimizer.lr"]))
     cells = dict(row.cells for row in pretraining.rows)
     expected = {"depth (layers)": "3", "width": "64", "context (tokens)": "37", "vocabulary": "1,999", "steps": "10"}
     assert cells.items() >= expected.items() and "experts" not in cells
@@ -124,14 +117,14 @@ def test_the_set_up_names_every_departure_from_the_family(tmp_path):
 @pytest.mark.slow
 def test_figures_are_pdf_too_and_only_what_a_paper_shows_is_respelled(report):
     figures = sorted(report.glob("figures/*.svg"))
-    assert len(figures) == 3
+    assert len(figures) == 2
     for figure in figures:
         points = re.search(rb"/MediaBox \[ 0 0 ([\d.]+)", figure.with_suffix(".pdf").read_bytes())[1]
         assert float(points) / 72 in (3.25, 6.75), "the inches of a column or of a page"
         drawing = figure.read_text(encoding="utf-8")
         assert ">ReLU²" in drawing and "relu2" not in drawing
-    assert "ReLU$^2$ &" in (report / "tables/pretraining.tex").read_text(encoding="utf-8")
-    assert ",relu2," in (report / "tables/pretraining.csv").read_text(encoding="utf-8")
+    assert "ReLU$^2$ &" in (report / "tables/main.tex").read_text(encoding="utf-8")
+    assert ",relu2," in (report / "tables/main.csv").read_text(encoding="utf-8")
     assert "| depth (layers) | 3 |" in (report / "report.md").read_text(encoding="utf-8")
 
 

@@ -9,6 +9,7 @@ that it is worse, so claims on those two must get no verdict.
 """
 
 import shutil
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import numpy as np
@@ -16,20 +17,13 @@ import pandas as pd
 import pytest
 import yaml
 from collect import collect
-from scipy import stats
-from study_tables import results_of
+from study_tables import comparison_on_tasks, results_of
 
-from actbench.analysis.claims import Claim, Statement, preregistered_at
-from actbench.analysis.comparisons import compare_runs
+from actbench.analysis.plan import Claim, Statement, StudyPlan, preregistered_at
 from actbench.analysis.quantities import text_name
-from actbench.analysis.task_means import mean_difference
-from actbench.report.claims import claim_text
-from actbench.report.figures.results import _dots
-from actbench.report.findings import findings
-from actbench.report.page import StudyText
+from actbench.analysis.results import compare_runs
+from actbench.report.claims import judged_claims
 from actbench.report.tables.by_task import suite_tables
-from actbench.report.tables.ranking import ranking_table
-from actbench.report.tables.verdicts import verdicts_table
 from actbench.study import Changes, Study, load_study
 from actbench.study.selection import select
 from support import fake_runs
@@ -125,56 +119,51 @@ def stated(**changes):
 
 def compared(runs):
     study = Study(**STUDY)
-    text = StudyText("", "", study.claims, statements=(stated(),))
-    return compare_runs(runs, "swiglu", stated=study.comparisons, claim_of=text.claim_of, controls=study.controls)
+    planned = {"claims": tuple(study.claims), "comparisons": tuple(study.comparisons), "controls": study.controls}
+    return compare_runs(runs, "swiglu", StudyPlan(statements=(stated(),), **planned))
 
 
 @pytest.fixture(scope="module")
-def comparison_set(runs):
+def results(runs):
     return compared(runs)
 
 
-def on(comparison_set, **keys):
-    return claim_text(Claim(**USUAL | keys), comparison_set)
+def on(results, **keys):
+    plan = replace(results.plan, claims=(Claim(**USUAL | keys),))
+    return judged_claims(replace(results, plan=plan))[0]
 
 
-def test_each_measure_has_its_difference_and_its_verdict(comparison_set):
+def said(results, **keys):
+    return " ".join(on(results, **keys).sentences)
+
+
+def test_each_measure_has_its_difference_and_its_verdict(results):
     for keys, verdict, mean in CLAIMS:
-        (finding,) = on(comparison_set, **keys).data["findings"]
+        (finding,) = on(results, **keys).facts()["findings"]
         assert (finding["verdict"], finding["mean"]) == (verdict, pytest.approx(mean)), keys
 
 
 @pytest.mark.slow
-def test_each_measure_has_a_table(comparison_set):
-    tables = {table.name: table for table in suite_tables(comparison_set)}
+def test_each_measure_on_tasks_has_a_table(results):
+    tables = {table.name: table for table in suite_tables(results)}
     assert {name: (table.rows[0].cells[1:-2], table.rows[2].cells[-1]) for name, table in tables.items()} == {
         "texts": (("6.000", "8.000", "7.000"), "better"),
         "tasks-zero-shot": (("50.0", "60.0", "55.0"), "better"),
         "tasks-bits-per-byte": (("3.000", "2.000", "2.500"), "better"),
-        "rank-up": (("50.50",), "no verdict"),
-        "rank-down": (("40.00",), "no verdict"),
-        "similarity": (("0.700",), "no verdict"),
-        "units-needed": (("40.0",), "lower"),
-        "largest-input": (("20.0",), "higher"),
     }
     assert "context length: 7 of 100 in SciQ." in tables["tasks-zero-shot"].to_text()
     assert "acc" not in tables["tasks-bits-per-byte"].to_text()
 
 
-def test_a_measure_that_fails_its_control_has_no_verdict_anywhere(comparison_set):
-    low, high = stats.ttest_1samp(GAINS, 0).confidence_interval()
-    reason = f"quarter is not significantly worse than the baseline: +2.02 [+{low:.2f}, +{high:.2f}] points"
-    claim, sentences = on(comparison_set, task="piqa"), " ".join(findings(comparison_set)["whole"])
-    assert reason in claim.brief and reason in claim.reasons[0] and reason in sentences
-    assert "The activations differ by +2.02" in claim.brief
-    assert "sciq, silu is" in sentences and "piqa, silu is" not in sentences
-    rows = [row.values for row in verdicts_table(comparison_set, [], 0, {}).rows]
-    assert {row["verdict"] for row in rows if row.get("task") == "piqa"} == {"no verdict"}
+def test_a_measure_that_fails_its_control_has_no_verdict_anywhere(results):
+    assert "does not distinguish the baseline from its control, quarter" in said(results, task="piqa")
+    rows = [each for each in results.comparisons if (each.setup.task, each.setup.metric.name) == ("piqa", "score")]
+    assert {each.verdict for each in rows if each.role != "control"} == {"no verdict"}
 
 
 def test_a_control_must_be_there_and_be_stated_first(runs):
     claim = on(compared([run for run in runs if run.recipe.name == "whole"]), task="sciq")
-    assert claim.verdict == "cannot be judged" and "quarter has 0 paired seeds" in claim.brief
+    assert claim.verdict == "cannot be judged" and "its control, quarter" in claim.sentences[0]
     assert preregistered_at(Claim(**USUAL), [stated(), stated(finished=9, controls={})]) is None
 
 
@@ -183,14 +172,11 @@ def losses(root, activation, plus, **keys):
     return fake_runs.over_seeds(root, {activation: list(5 + plus * GAINS / 2)}, **keys)
 
 
-def test_neither_the_league_nor_a_dot_judges_a_loss_that_fails_its_control(tmp_path):
+def test_a_loss_that_fails_its_control_has_no_verdict(tmp_path):
     runs = losses(tmp_path, "swiglu", -1, name="quarter", layers=1, steps=5)
     for activation, plus in {"swiglu": 0, "gelu": 1, "relu": -1, "silu": -0.001}.items():
         runs += losses(tmp_path, activation, plus, name="whole", layers=1, steps=20)
-    comparison_set = compared(runs)
-    assert [row.values["group"] for row in ranking_table(comparison_set, ()).rows] == ["baseline", *["no verdict"] * 3]
-    assert {dot.label for dot in _dots(comparison_set.pretraining) if dot.filled} == {"swiglu"}
-    assert "margin" not in on(comparison_set).brief
+    assert [each.verdict for each in compared(runs).pretraining] == ["no verdict"] * 4
 
 
 def test_each_depth_of_a_model_has_its_own_control(tmp_path):
@@ -198,7 +184,7 @@ def test_each_depth_of_a_model_has_its_own_control(tmp_path):
     for layers in (1, 2):
         runs += losses(tmp_path, "swiglu", -layers, name="whole", layers=layers, steps=20)
         runs += losses(tmp_path, "swiglu", 0.5 - layers, name="quarter", layers=layers, steps=5)
-    gaps = [each.control.difference.mean for each in compared(runs).pretraining if each.control]
+    gaps = [each.mean for each in compared(runs).comparisons if each.role == "control" and each.pairs]
     assert gaps == pytest.approx([GAIN / 4] * 2)
 
 
@@ -212,26 +198,20 @@ def test_a_part_of_a_study_keeps_its_control_and_its_follow_ups(tmp_path, tiny_r
         assert {(node.model, len(node.follow_ups)) for node in nodes} == {("whole", 2), ("quarter", 2)}
 
 
-def test_only_a_single_tasks_score_is_held_against_the_paper(comparison_set):
-    assert "interval includes the paper's value." in on(comparison_set, task="sciq", paper=1.1).brief
-    assert "interval excludes the paper's value." in on(comparison_set, task="sciq", paper=-1.1).brief
+def test_only_a_single_tasks_score_is_held_against_the_paper(results):
+    assert "interval includes the paper's value." in said(results, task="sciq", paper=1.1)
+    assert "interval excludes the paper's value." in said(results, task="sciq", paper=-1.1)
     for keys in ({}, {"task": "zero-shot"}, {"task": "sciq", "measure": "bits_per_byte"}):
-        assert "paper's value" not in on(comparison_set, paper=1.1, **keys).brief
+        assert "paper's value" not in said(results, paper=1.1, **keys)
 
 
-def test_ranks_get_a_verdict_only_between_matrices_of_one_shape(comparison_set):
+def test_ranks_get_a_verdict_only_between_matrices_of_one_shape(results):
     rank = {"measure": "rank_up", "direction": "higher"}
-    assert [on(comparison_set, **rank, against=rival).verdict for rival in (None, "gelu")] == [
+    assert [on(results, **rank, against=rival).verdict for rival in (None, "gelu")] == [
         "cannot be judged",
         "supported",
     ]
-    assert "shapes of their matrices" in on(comparison_set, **rank).brief
-
-
-def test_older_evaluations_have_no_bits_per_byte(tmp_path):
-    parents = fake_runs.over_seeds(tmp_path, {"swiglu": [5], "silu": [5]}, name="whole", layers=1, steps=5)
-    comparison_set = compare_runs([fake_runs.zero_shot(tmp_path, parent, "sciq", 0.6) for parent in parents], "swiglu")
-    assert "actbench eval zero-shot adds" in on(comparison_set, measure="bits_per_byte", task="sciq").reasons[0]
+    assert "shapes of their matrices" in said(results, **rank)
 
 
 def test_rows_that_are_collected_from_several_folders_give_the_reports_difference(runs, tmp_path):
@@ -239,7 +219,7 @@ def test_rows_that_are_collected_from_several_folders_give_the_reports_differenc
         collect(folder, tmp_path / "runs.csv", tmp_path / "follow-ups.csv")
     rows = pd.read_csv(tmp_path / "follow-ups.csv").query("model == 'whole'").dropna(subset="loss")
     silu, swiglu = (results_of(rows[rows["activation"] == name], "loss") for name in ("silu", "swiglu"))
-    difference = mean_difference(silu, swiglu, ["news", "plays"])
+    difference = comparison_on_tasks(silu, swiglu, ["news", "plays"])
     assert (difference.mean, difference.pairs) == (pytest.approx(-GAIN / 5), 6)
 
 

@@ -12,24 +12,28 @@ from pylatexenc.latexencode import get_builtin_uni2latex_dict
 from scipy import stats
 
 from actbench.activations import get
-from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.grids import GRID_SEED
+from actbench.analysis.plan import StudyPlan
+from actbench.analysis.results import compare_runs
 from actbench.report.methods import Formula, Methods, methods
 from actbench.report.numbers import NOTHING, Bold
-from actbench.report.page import StudyText, write_report
 from actbench.report.spelling import SPELLINGS
-from actbench.report.tables.costs import cost_table
+from actbench.report.tables.comparisons import main_table
 from actbench.report.tables.latex import latex
-from actbench.report.tables.main import main_table
 from actbench.report.tables.setup import setup_tables
 from support import fake_runs
 from support.fake_runs import NOISE
 from support.pretraining import train
+from support.rows import reported, screen
 
 RATE = ["optimizer.lr"]
 RATES = {"gelu": 1e-3, "raf": 2e-3}
 SMALL = {"layers": 1, "steps": 20}
 needs_latex = pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex (texlive-latex-recommended)")
+
+
+def trained_at(lr):
+    return {"optimizer": {"lr": lr, "weight_decay": 0.07}, "batch": {"sequences": 13}}
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +44,7 @@ def runs(tmp_path_factory):
     for name, activation, (seed, noise) in product(models, RATES, enumerate(NOISE)):
         shift, more = models[name]
         loss, score = (5.0, 0.7) if activation == "gelu" else (5 + shift + noise, 0.6 + noise)
-        recipe = {"optimizer": {"lr": RATES[activation], "weight_decay": 0.07}, "batch": {"sequences": 13}}
+        recipe = trained_at(RATES[activation])
         runs.append(
             run := fake_runs.pretrain(root, activation, seed, name=name, loss=loss, recipe=recipe, **SMALL, **more)
         )
@@ -53,29 +57,26 @@ def runs(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def grids(runs):
-    """GELU's best learning rate is the lowest that was tried, and RAF's is not."""
-    losses = {"gelu": {1e-3: 5.0, 2e-3: 5.1, 8e-3: 5.2}, "raf": {1e-3: 5.1, 2e-3: 5.0, 8e-3: 5.2}}
+    losses = {"gelu": {5e-4: 5.1, 1e-3: 5.0, 8e-3: 5.2}, "raf": {1e-3: 5.1, 2e-3: 5.0, 8e-3: 5.2}}
     root = runs[0].folder.parent
     models = {"a-gpt": {"family": "gpt", "parameters": 900_000}, "the-bert": {}}
-    return [
-        fake_runs.grid(root, each, losses[each], name=name, **SMALL, **models[name])
-        for name in models
-        for each in losses
-    ]
+    grids = []
+    for name, activation in product(models, losses):
+        for lr, loss in losses[activation].items():
+            keys = {"name": name, "loss": loss, "recipe": trained_at(lr), **SMALL, **models[name]}
+            grids.append(fake_runs.pretrain(root, activation, GRID_SEED, **keys))
+    return grids
 
 
 def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_smallest(runs):
-    table = main_table(compare_runs(runs, "gelu", RATE), ["the-bert"])
-    assert [column.title for column in table.columns if "LR" in column.title] == ["tuned LR", "LR"]
-    assert table.groups == [("", 1), ("the-bert (0.43 M)", 5), ("a-gpt (0.9 M)", 4)]
-    gelu, raf = (row.cells for row in table.rows)
+    table = main_table(compare_runs(runs, "gelu", chosen=RATE))
+    gelu, raf, *_ = (row.cells for row in table.rows)
     low, high = stats.ttest_1samp(np.array(NOISE) - 0.1, 0).confidence_interval()
     milliseconds = f"{1000 * runs[0].recipe.tokens_per_step / 13_000:.0f}"
-    assert gelu[:6] == ("gelu", "5.000", "baseline", "0.001", milliseconds, "75.0")
-    assert raf[:6] == ("raf", "4.900", f"−0.100* [−{-low:.3f}, −{-high:.3f}]", "0.002", milliseconds, "65.0")
-    assert [[i for i, cell in enumerate(row) if isinstance(cell, Bold)] for row in (gelu, raf)] == [[5, 6], [1]]
-    assert re.findall(r"\\textbf\{([\d.]+)\}", table.to_latex()) == ["75.0", "5.000", "4.900"]
-    assert re.findall(r"\*\*([\d.]+)\*\*", table.to_markdown()) == ["75.0", "5.000", "4.900"]
+    assert gelu == ("the-bert", "gelu", "0.43 M", "6", "5.000", "baseline", NOTHING, "0.001", milliseconds)
+    assert raf[4:] == ("4.900", f"−0.100 [−{-low:.3f}, −{-high:.3f}]", "better", "0.002", milliseconds)
+    assert re.findall(r"\\textbf\{([\d.]+)\}", table.to_latex()) == ["4.900", "5.000"]
+    assert re.findall(r"\*\*([\d.]+)\*\*", table.to_markdown()) == ["4.900", "5.000"]
     rows = list(csv.DictReader(table.to_csv().splitlines()))
     assert [row["verdict"] for row in rows] == ["", "better", "", "worse"]
 
@@ -83,7 +84,7 @@ def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_sm
 def test_the_main_table_has_no_time_per_step_if_only_some_runs_were_compiled(tmp_path):
     runs = fake_runs.pairs(tmp_path, **SMALL)
     runs[-1].info["hardware"]["compiled"] = not runs[0].info["hardware"]["compiled"]
-    assert "ms/step" not in [column.title for column in main_table(compare_runs(runs, "gelu")).columns]
+    assert {row.cells[-1] for row in main_table(compare_runs(runs, "gelu")).rows} == {NOTHING}
 
 
 @pytest.mark.parametrize(("noise", "loss"), [(0.1, "5.1235"), (1, "5.123"), (2, "5.12"), (20, "5.1")])
@@ -91,29 +92,29 @@ def test_the_digits_follow_the_width_of_the_interval(tmp_path, noise, loss):
     """The interval is 0.022 times the `noise` wide."""
     losses = {"gelu": [5.12346] * 6, "relu": [5.0 + noise * each for each in NOISE]}
     gelu, relu = main_table(compare_runs(fake_runs.over_seeds(tmp_path, losses, **SMALL), "gelu")).rows
-    assert gelu.cells[1] == loss and list(map(len, re.findall(r"\d\.\d+", relu.cells[2]))) == [len(loss)] * 3
+    assert gelu.cells[4] == loss and list(map(len, re.findall(r"\d\.\d+", relu.cells[5]))) == [len(loss)] * 3
 
 
-def test_the_main_table_shows_no_difference_of_survivors(tmp_path):
+def test_the_main_table_gives_survivors_no_verdict_and_no_bold_face(tmp_path):
     runs = fake_runs.pairs(tmp_path, **SMALL)
     runs.append(fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "raf", 6, finished=False, **SMALL)))
     _, raf = main_table(compare_runs(runs, "gelu")).rows
-    assert not re.search(r"\d", raf.cells[2])
+    assert raf.cells[6] == "runs failed" and not isinstance(raf.cells[4], Bold)
 
 
 def test_an_activation_whose_runs_all_failed_is_in_the_main_table_and_the_methods(tmp_path):
     runs = fake_runs.pairs(tmp_path, **SMALL)
     runs += [fake_runs.failed_copy(fake_runs.pretrain(tmp_path, "relu", s, finished=False, **SMALL)) for s in (0, 1)]
-    comparison_set = compare_runs(runs, "gelu")
-    assert main_table(comparison_set).rows[-1].cells[:2] == ("relu", "no result")
-    assert "2 runs failed, with ReLU" in methods(comparison_set, []).to_markdown()
+    results = compare_runs(runs, "gelu")
+    assert main_table(results).rows[-1].cells[1::5] == ("relu", "runs failed")
+    assert "no verdict on 1 of 2 comparisons" in methods(results).to_markdown()
 
 
 def test_the_methods_give_the_denominator_and_degrees_that_ran(tmp_path):
     run = fake_runs.pretrain(tmp_path, "raf", **SMALL)
     run.info["recipe"]["model"]["activation"] |= {"version": "B", "degrees": [3, 2]}
     formula = r"\sum_{i=0}^{3} a_i x^i}{1 + \left|\sum_{j=1}^{2} b_j x^j\right|}"
-    assert formula in methods(compare_runs([run], "gelu"), []).to_latex()
+    assert formula in methods(compare_runs([run], "gelu")).to_latex()
 
 
 def test_a_grid_over_the_rate_of_the_coefficients_is_in_the_methods_and_is_drawn(tmp_path):
@@ -122,7 +123,7 @@ def test_a_grid_over_the_rate_of_the_coefficients_is_in_the_methods_and_is_drawn
         return fake_runs.pretrain(tmp_path, "raf", GRID_SEED, recipe=recipe, **SMALL)
 
     runs, grid = fake_runs.pairs(tmp_path, **SMALL), [tried(0.01), tried(0.03)]
-    write_report(tmp_path, StudyText("Title", ""), runs, "gelu", ["optimizer.activation.lr"], tried=[grid])
+    reported(tmp_path, runs, chosen=["optimizer.activation.lr"], tuning_runs=grid)
     assert re.search(r"For RAF, we tune [^.]* coefficients .* 0.01 and 0.03", (tmp_path / "methods.md").read_text())
     assert (tmp_path / "figures/tuning.pdf").is_file()
 
@@ -132,23 +133,32 @@ def test_quotation_marks_and_options_keep_their_look():
 
 
 def test_the_methods_have_the_values_of_the_runs(runs, grids):
-    paragraph = methods(compare_runs(runs, "gelu", RATE), grids)
-    values = ["1 layer,", "width 64", "4 heads", "0.43 M", "0.9 M", "20 steps", "13 sequences", "2,048", "decay 0.07"]
-    values += ["fp32", "0.001 to 0.008", "6 seeds", "CoLA", "RTE", "300 training examples", "Holm", "built-in corpus"]
+    paragraph = methods(compare_runs(runs, "gelu", chosen=RATE, tuning_runs=grids))
+    values = ["1 layer,", "width 64", "4 heads", "0.43 M", "0.9 M", "20 steps", "of 13 ", "2,048", "decay 0.07"]
+    values += [
+        "fp32",
+        "0.0005 to 0.008",
+        "6 seeds",
+        "CoLA",
+        "RTE",
+        "300 training examples",
+        "Holm",
+        "starts at numerator = (",
+        "built-in corpus",
+    ]
     for text in (paragraph.to_markdown(), paragraph.to_latex()):
         assert [value for value in values if value not in text] == []
         assert r"\sum_{i=0}^{5} a_i x^i}{1 + \sum_{j=1}^{4} |b_j x^j|}$" in text
         assert text.index("the-bert") < text.index("a-gpt")
         assert "parabola" not in text and "extrapolated" not in text
-    untuned = methods(compare_runs(runs, "gelu", RATE), []).to_markdown()
+    untuned = methods(compare_runs(runs, "gelu", chosen=RATE)).to_markdown()
     assert "0.001 (GELU) and 0.002 (RAF)" in untuned and "grid" not in untuned
 
 
 def test_the_methods_quote_a_users_function_from_the_runs_copy(tmp_path):
     code = 'def my_act(x):\n    """Mine."""\n    return x * x.abs() ** 0.5\n'
-    paragraph = methods(
-        compare_runs([fake_runs.pretrain(tmp_path, f"{fake_runs.OWN}:my_act", copy_of_own=code)], "gelu"), []
-    )
+    run = fake_runs.pretrain(tmp_path, f"{fake_runs.OWN}:my_act", copy_of_own=code)
+    paragraph = methods(compare_runs([run], "gelu"))
     assert "`x * x.abs() ** 0.5`" in paragraph.to_markdown() and r"my\_act" in paragraph.to_latex()
 
 
@@ -167,7 +177,7 @@ def test_a_run_records_the_formula_of_a_users_activation(tiny_recipe, write):
     file = write(DECLARING, "cubed.py").resolve()
     run = train(tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1, "activation": {"name": f"{file}:Cubed"}}))
     file.unlink()
-    assert "$x^3$" in methods(compare_runs([run], "gelu"), []).to_latex()
+    assert "$x^3$" in methods(compare_runs([run], "gelu")).to_latex()
 
 
 def test_the_hyperparameters_have_a_dash_only_where_a_setting_does_not_apply(runs, tmp_path):
@@ -178,7 +188,7 @@ def test_the_hyperparameters_have_a_dash_only_where_a_setting_does_not_apply(run
     ]
     for run in others:
         run.info["recipe"]["model"] = model | {"activation": {"name": "raf"}}
-    table, _ = setup_tables(compare_runs(runs + others, "gelu", RATE))
+    table, _ = setup_tables(compare_runs(runs + others, "gelu", chosen=RATE))
     assert [column.title for column in table.columns[1:]] == ["the-bert", "a-gpt", "other"]
     cells = {setting: of_models for setting, *of_models in (row.cells for row in table.rows)}
     assert cells["corpus"] == ["built-in", "built-in", "notes.txt"] and cells["seeds"] == ["0 to 5", "0 to 5", "3, 8"]
@@ -189,28 +199,16 @@ def test_the_hyperparameters_have_a_dash_only_where_a_setting_does_not_apply(run
     }
 
 
-def test_the_loss_at_equal_time_is_that_of_a_slower_function_part_of_the_way(tmp_path):
-    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0, 5.2, 5.4], "raf": [4.8, 4.9, 5.0]}, layers=1)
-    for run in runs[3:]:  # half as fast, and one run on a busy machine
-        run.summary["tokens_per_second"] /= 2 if run.seed else 9
-    halfway = [
-        row["loss"] for run in runs[3:] for row in run.metrics() if (row["kind"], row["step"]) == ("validation", 100)
-    ]
-    gelu, raf = (row.values["at_equal_time"] for row in cost_table(compare_runs(runs, "gelu")).rows)
-    assert gelu == pytest.approx({"seconds": 819_200 / 13_000, "validation_loss": 5.2})
-    assert raf == pytest.approx({"seconds": 819_200 / 13_000, "validation_loss": np.mean(halfway)})
-
-
-def test_a_best_learning_rate_at_the_edge_of_its_grid_is_named_on_the_last_screen(runs, grids, tmp_path):
-    of_gpt = [run for run in runs if run.recipe.name == "a-gpt"]
-    ending = write_report(tmp_path, StudyText("Title", ""), of_gpt, "gelu", RATE, tried=grids[:2]).to_text(500)
-    (note,) = (line for line in ending.splitlines() if "edge" in line)
-    assert "gelu (0.001)" in note and "raf" not in note
+def test_a_best_learning_rate_at_the_edge_of_its_grid_is_named_on_the_last_screen(tmp_path):
+    losses = {"gelu": {1e-3: 5.0, 2e-3: 5.1, 8e-3: 5.2}, "raf": {5e-4: 5.1, 1e-3: 5.0, 8e-3: 5.2}}
+    tuning = [run for name in losses for run in fake_runs.grid(tmp_path, name, losses[name], **SMALL)]
+    ending = screen(compare_runs(fake_runs.pairs(tmp_path, **SMALL), "gelu", tuning_runs=tuning))
+    assert "No verdict on raf: the best learning rate of gelu, 0.001, is at the edge of its grid" in ending
 
 
 def test_a_note_keeps_the_users_spelling(tmp_path):
     note = "The raf of our gelu paper"
-    write_report(tmp_path, StudyText("Title", "", note=note), fake_runs.pairs(tmp_path, seeds=2, **SMALL), "gelu")
+    reported(tmp_path, fake_runs.pairs(tmp_path, seeds=2, **SMALL), StudyPlan(note=note))
     for name in ("main", "setup", "pretraining-differences"):
         assert note in (tmp_path / f"tables/{name}.tex").read_text(encoding="utf-8")
     assert "RAF &" in (tmp_path / "tables/main.tex").read_text(encoding="utf-8")
@@ -243,6 +241,6 @@ def test_the_formula_of_every_built_in_activation_compiles(tmp_path):
 @needs_latex
 def test_the_three_parts_compile_with_any_note(runs, grids, tmp_path):
     note = r"Müller’s «50 %» of $x_1^2$ & \input{x} ≈ σ ≥ 0.5 → 激活 🙂 #1 ~"
-    write_report(tmp_path, StudyText("Title", "", note=note), runs, "gelu", RATE, tried=grids)
+    reported(tmp_path, runs, StudyPlan(note=note), chosen=RATE, tuning_runs=grids)
     parts = [rf"\input{{{name}}}" for name in ("methods", "tables/main", "tables/setup")]
     assert_compiles(tmp_path, "amsmath,booktabs,graphicx", *parts)

@@ -14,12 +14,11 @@ from support.faults import refusal
 from support.paths import ROOT
 
 IMPORTS = """
-from actbench.trial.results.result import ResultFacts
 from actbench.store import Run, RunWriter
 from actbench.study.estimate import StudyCost
 from actbench.training.plan import Plan
 
-def use(run: Run, writer: RunWriter, plan: StudyCost, planned: Plan, row_of_try: ResultFacts) -> None:
+def use(run: Run, writer: RunWriter, plan: StudyCost, planned: Plan) -> None:
 """
 # Each line has its key in the place of KEY.
 USES = {
@@ -33,7 +32,6 @@ USES = {
     'plan["parts"][0]["KEY"]': "seconds",
     'planned.tokens.facts["splits"]["train"]["KEY"]': "tokens",
     'planned.set_facts["books"]["KEY"]': "hash",
-    'row_of_try["matched"]["KEY"]': "difference",
 }
 
 

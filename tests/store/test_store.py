@@ -12,7 +12,7 @@ from safetensors.numpy import save_file
 
 from actbench.analysis.cohorts import cohorts
 from actbench.analysis.curves import input_samples, recorded_slots
-from actbench.analysis.from_runs import observations_of
+from actbench.analysis.results import compare_runs
 from actbench.errors import BadInput
 from actbench.evaluation.load import load
 from actbench.evaluation.zero_shot.scoring import Scorer
@@ -154,8 +154,7 @@ def test_the_old_z_loss_and_initial_weights_are_not_pooled_with_the_new(tiny_rec
         runs = [finish(plan_run(path, f"seed={seed}")) for seed in (0, 1)]
         del runs[0].info["recipe"]["start"]
         assert len(cohorts(runs)) == 1 + is_faulty
-        defects = [each.defect for cohort in cohorts(runs) for each in observations_of(cohort, {})]
-        assert sum("an earlier version" in defect for defect in defects) == is_faulty
+        assert sum(bool(each.outdated) for each in compare_runs(runs, "gelu").observations) == is_faulty
 
 
 USES = {

@@ -47,7 +47,7 @@ def graph_of(parents, tasks, root):
         name="mine", title="t", claim=CLAIM, experiments=[{"recipe": "r", "axes": {}, "follow_ups": follow_ups}]
     )
     plans = [SimpleNamespace(folder=root / name, recipe=Run(root / name).recipe) for name in parents]
-    return Graph(study, tuple(Node((plan,), study.experiments[0].follow_ups) for plan in plans), root)
+    return Graph(study, tuple(Node(plan, study.experiments[0].follow_ups) for plan in plans), root)
 
 
 def report_on(parents, tasks, root):
@@ -59,7 +59,7 @@ def test_other_tasks_change_the_claim_and_their_order_does_not(tuned, tmp_path):
     report = report_on(tuned, TASKS[::-1], tmp_path)
     assert "**Supported.**" in report and IN_ADVANCE in report
     report = report_on(tuned, TASKS[:2], tmp_path)
-    assert "claim was changed after" in report and "not stated before the runs" in report and IN_ADVANCE not in report
+    assert "claim was changed after" in report and "No record says" in report and IN_ADVANCE not in report
 
 
 @pytest.mark.parametrize("has_failed", [True, False], ids=["failed", "not begun"])

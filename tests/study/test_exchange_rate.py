@@ -10,6 +10,7 @@ from actbench.store import Run
 from actbench.study import load_study
 from actbench.study.selection import select
 from support.faults import refusal
+from support.rows import screen
 from support.studies import Here, carry_out, experiment, planned
 
 LEARNS = {"model": {"n_layers": 1}, "budget": {"steps": 6}, "optimizer": {"lr": 1e-2}}
@@ -21,7 +22,7 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
     path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", ["gelu", "relu"], range(6))])
     outcome = carry_out(path)
     tables = json.loads((outcome.report.parent / "tables.json").read_text())["tables"]
-    (row,) = (row for table in tables for row in table["rows"] if "shorter_runs" in row)
+    (row,) = (row["worth"] for table in tables for row in table["rows"] if "worth" in row)
     graph = planned(path)
     losses = {"gelu": 0.0, "relu": 0.0}
     for run in graph.compared(graph.finished()):
@@ -30,9 +31,9 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
     assert [(run.activation, run.seed, run.summary["steps"]) for run in shorter] == [("gelu", n, 4) for n in range(6)]
     cost = sum(run.summary["validation_loss"] for run in shorter) - losses["gelu"]
     assert row["tokens_ratio"] == pytest.approx(1.5 ** ((losses["gelu"] - losses["relu"]) / cost))
-    assert "to reach relu's loss" in outcome.verdicts.to_text(500)
+    assert "to reach relu's loss" in screen(outcome.results)
     assert "to reach relu's loss" in html.unescape(outcome.report.read_text())
-    assert "-shorter" not in json.dumps([table for table in tables if row not in table["rows"]])
+    assert not any("-shorter" in run.id for run in outcome.results.runs)
 
 
 @pytest.mark.slow
@@ -40,12 +41,12 @@ def test_the_shorter_runs_take_the_baselines_tuned_rate_and_follow_only(tiny_rec
     monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
     monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
     tiny_recipe("gpt", **LEARNS)
-    grid = {"grid": {"optimizer.lr": [1e-4, 2e-4]}, "extend_grid": True}
+    grid = {"grid": {"optimizer.lr": [1e-4, 2e-4]}}
     path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", ["gelu", "relu", "silu"], **grid)])
-    assert "fewer than 6 seeds" in load_study(path).warnings[0]
+    assert "fewer than 2 seeds" in load_study(path).warnings[0]
     assert len(select(planned(path), ["relu"]).shorter_ids) == 1
-    assert not carry_out(path, only=["relu"]).failed
-    ((full, shorter),) = planned(path).shorter_runs().items()
+    outcome = carry_out(path, only=["relu"])
+    ((full, shorter),) = outcome.results.shorter.items()
     assert shorter.recipe.optimizer.lr == Run(shorter.folder.parent / full).recipe.optimizer.lr == 4e-4
     assert len(list(shorter.folder.parent.glob("*-shorter-*/"))) == 1
 
@@ -61,10 +62,9 @@ def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_pat
     monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
     recipe = tiny_recipe("gpt", **LEARNS)
     summary = actbench.try_activations("raf", against="gelu", recipe=recipe, folder=tmp_path / "runs")
-    (sentence,) = summary.worth
-    assert sentence.startswith("The baseline needs") and "to reach raf's loss" in sentence
-    assert str(summary).splitlines()[-2:] == [sentence, *summary.advice]
-    assert "The baseline needs" in summary.to_markdown() and "<p>The baseline needs" in summary._repr_html_()
+    text = " ".join(str(summary).split())
+    assert text.index("baseline needs") < text.index("to reach raf's loss") < text.rindex(summary.advice[0][:20])
+    assert "baseline needs" in summary.to_markdown() and "baseline needs" in summary._repr_html_()
     gelu, raf = summary.facts()["results"]
     assert gelu["worth"] is None and raf["worth"]["at_least"] < raf["worth"]["tokens_ratio"] < raf["worth"]["at_most"]
     assert summary.to_frame()["worth.tokens_ratio"][1] == summary.results[1].worth.ratio

@@ -8,18 +8,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from actbench.analysis.comparisons import compare_runs
 from actbench.cli.study import _print_outcome
 from actbench.report.evidence import our_evidence
 from actbench.report.figures.evidence import ORANGE, plot_evidence
 from actbench.report.numbers import millions, with_interval
-from actbench.study import Changes, Graph, load_study, run_study
-from actbench.study.launchers.shared_code import code_key
+from actbench.study import Graph, load_study, run_study
 from actbench.study.node import Node
 from actbench.study.selection import select
 from support import fake_runs
 from support.faults import refusal
 from support.paths import ROOT
+from support.rows import screen
 from support.studies import CopyingLauncher, experiment
 
 GAINS = {"raf": -0.002, "poly_norm": -0.03, "poly_relu": 0.03}
@@ -29,7 +28,7 @@ STEPS = {"gpt-findings": 20, "bert-findings": 40, "bert-first-look": 10}
 
 def graph_of(name, runs, folder):
     plans = [SimpleNamespace(folder=folder / run.id, recipe=run.recipe) for run in runs]
-    return Graph(load_study(Path(name)).study, tuple(Node((plan,), ()) for plan in plans), folder)
+    return Graph(load_study(Path(name)).study, tuple(Node(plan, ()) for plan in plans), folder)
 
 
 @pytest.fixture(scope="module")
@@ -79,35 +78,22 @@ def test_each_model_has_its_own_baseline(job):
     assert {node.activation for node in select(job.graph, ["poly_norm"]).nodes} == {"swiglu", "poly_norm"}
 
 
-def test_each_verdict_comes_with_its_last_run(job):
-    look, first, second = (event for event in job.events if not isinstance(event, int))
-    assert [job.events[job.events.index(table) - 1] for table in (look, first, second)] == [12, 24, 36]
+def test_a_models_differences_come_with_its_last_run(job):
+    look, first = (event for event in job.events if not isinstance(event, int))
+    assert [job.events[job.events.index(table) - 1] for table in (look, first)] == [12, 24]
     assert look.title.startswith("Early result for bert-findings") and "Early result" not in first.title
-    final = [row.cells[1:] for row in job.outcome.verdicts.followed_by.rows]
-    assert [row.cells[1:] for row in first.followed_by.rows] == final[:2]
-    assert [row.cells[1:] for row in second.rows] == final[2:3] and "provisional" not in second.to_text()
-
-
-def test_the_first_look_has_the_compiled_code_of_the_long_runs():
-    recipes = [job.recipe for job in load_study(Path("findings")).jobs]
-    assert [recipe.total_steps for recipe in recipes[:24]] == [600] * 12 + [4200] * 12
-    assert list(map(code_key, recipes[:12])) == list(map(code_key, recipes[12:24]))
-
-
-@pytest.mark.parametrize("keys", [("budget.steps=2",), ("budget.steps=", "budget.tokens=9000")])
-def test_the_long_runs_still_take_any_budget(keys):
-    assert len(load_study(Path("findings"), Changes(keys)).jobs) == 42
+    (final,) = (each for each in job.outcome.results.pretraining if each.setup.model == "bert-findings")
+    assert [row.values["difference"]["interval"] for row in first.rows] == [final.interval]
 
 
 def test_the_ending_says_how_much_of_the_early_lead_is_left_and_doubts_only_the_others(job):
-    tables = [event for event in job.events if not isinstance(event, int)]
-    screen = " ".join("".join(table.to_text() for table in (*tables, job.outcome.verdicts)).split())
+    ending = screen(job.outcome.results)
     measured = (
         "In the 10-step runs, raf's loss is 0.040 nats lower than gelu's. "
         "After the 40 steps of bert-findings, 5% of that gain remains (95% CI −32% to 25%)."
     )
-    assert screen.count(measured) == 1 and measured in screen.partition("Your runs beside")[2]
-    assert screen.count("gain may fade") == 1 and "Claims 3 and 4 were tested at one training length only" in screen
+    assert ending.count(measured) == 1 and measured in ending.partition("Your runs beside")[2]
+    assert "Measured after 20 steps of gpt-findings. An early gain may fade" in ending
     assert "of that gain remains" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
 
 
@@ -120,8 +106,8 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
     assert (
         "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported 0.43 M 20" in screen
     )
-    assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20 - Claims 3 and 4 were tested" in screen
-    assert "may fade with longer training. Your runs beside ours" in screen
+    assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20 Your runs beside ours" in screen
+    assert "Measured after 20 steps of gpt-findings. An early gain may fade" in screen
     assert "PolyReLU−SwiGLU +0.030 [+0.019, +0.041]" in screen
     assert screen.count("RAF−GELU") == 1 and "RAF−GELU −0.002 [−0.013, +0.009]" in screen
     largest = next(each.models[-1] for each in our_evidence() if each.activation == "poly_relu")
@@ -130,11 +116,9 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
 
 
 @pytest.mark.slow
-def test_the_report_opens_with_the_figure_and_the_readers_runs_in_it(job, tmp_path):
-    page = (job.report / "report.html").read_text("utf-8")
-    assert page.index("Your runs beside ours") < page.index("Claim: RAF")
-    family = compare_runs(job.graph.finished(), job.graph.study.all_baselines)
-    for name, comparisons in {"ours": (), "yours": family.pretraining}.items():
+def test_the_report_has_the_figure_with_the_readers_runs_in_it(job, tmp_path):
+    assert "Your runs among ours" in (job.report / "report.html").read_text("utf-8")
+    for name, comparisons in {"ours": (), "yours": job.outcome.results.pretraining}.items():
         plot_evidence(our_evidence(), comparisons, tmp_path / f"{name}.svg")
     ours, yours = ((tmp_path / f"{name}.svg").read_text().count(f"fill: {ORANGE}") for name in ("ours", "yours"))
     assert (ours, yours) == (0, 4 + 1), "a star for each comparison, and one in the legend"

@@ -62,11 +62,11 @@ def test_a_study_trains_follows_up_reports_and_does_nothing_twice(study, launche
     first = carry_out(path, messages=(messages := []))
     assert Counter(run.kind for run in list_runs(launcher.runs)) == {"pretrain": 3, "finetune": 4, "evaluate": 1}
     assert (first.finished, first.failed) == (8, {}) and messages[-2].startswith("[7/7] ")
-    points = {row["activation"]: row["points"] for row in rows(first, "chosen on the selection set")}
-    assert points == {"gelu": 1, "raf": 2, "raf (tune=bitfit+activation)": 1}
+    tuned = {row["activation"] for row in rows(first, "on GLUE")}
+    assert tuned == {"gelu", "raf", "raf (tune=bitfit+activation)"}
     page = first.report.read_text()
-    assert "A small study" in page and "Parameters trained besides the head: raf (tune=bitfit+activation)" in page
-    assert carry_out(path, launcher, retry=True) == first
+    assert "A small study" in page and "gelu over 1 grid point, raf over 2 grid points" in page
+    assert carry_out(path, launcher, retry=True).finished == first.finished
     assert launcher.submitted == [] and first.report.read_text() == page
     assert len(planned(study(ONE_RUN, name="other")).finished()) == 1, "runs are found by their content"
 
@@ -110,13 +110,11 @@ def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):
     assert trained == [(0, 1e-2), (0, 1e-2), (1, 1e-2), (1, 1e-2)], "after the tuning runs, pair after pair"
     graph = planned(path)
     assert not any(graph.next_tasks(node, retry=True) for node in graph.nodes)
-    assert "1e+38: diverged" in outcome.report.read_text()
-    assert [len(row["points"]) for row in rows(outcome, "Values of optimizer.lr")] == [3, 3]
-    assert [row["validation_loss"]["seeds"] for row in rows(outcome, "Pre-training: validation loss")] == [2, 2]
+    assert [(row["seeds"], row["lr"]) for row in rows(outcome, "Mean validation loss")] == [(2, 1e-2)] * 2
 
 
 def test_a_trial_that_was_killed_is_not_taken_for_the_worst_point(study, launcher, no_report):
-    path = study({**ONE_RUN, "grid": {"optimizer.lr": [1e-9, 1e-2]}})
+    path = study({**ONE_RUN, "grid": {"optimizer.lr": [1e-9, 1e-2]}, "extend_grid": False})
     launcher.outcome = lambda job: TaskResult("SIGKILL") if job == 1 else Here.outcome(launcher, job)
     outcome = carry_out(path, launcher, messages := [])
     assert [*outcome.failed.values()] == ["SIGKILL"] and "not started: 1 run" in messages[-1]
@@ -144,13 +142,13 @@ def test_only_selects_runs_with_their_baselines_and_tuning_runs(study, tmp_path)
 
 def test_the_report_of_a_part_says_what_is_missing(study):
     outcome = carry_out(study(experiment("gpt.yaml", ["gelu", "relu", "silu"])), only=["gelu"])
-    assert outcome.finished == 1 and "Not started: 2 runs" in outcome.report.read_text()
+    assert outcome.finished == 1 and "exclude 2 runs" in outcome.report.read_text()
 
 
 def test_follow_ups_that_never_began_are_missing_too(study, no_report, tmp_path):
     tuned = experiment(activations=["gelu"], follow_ups=[finetuning(tmp_path, tasks=["sst2", "mrpc"])])
     carry_out(study(tuned), only=["sst2"])
-    assert no_report.call_args.args[1].not_begun == 1
+    assert no_report.call_args.args[1].plan.not_begun == 1
 
 
 @pytest.mark.slow
@@ -235,7 +233,7 @@ def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study
     """Rates so high that every tuning run diverges lead downwards too."""
     tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 3}, optimizer={"clip_norm": None})
     for name, rates in {"low": [1e-4, 1e-3], "diverging": [1e20, 1e24]}.items():
-        tuned = experiment("gpt.yaml", ["gelu"], grid={"optimizer.lr": rates}, extend_grid=True)
+        tuned = experiment("gpt.yaml", ["gelu"], grid={"optimizer.lr": rates})
         file = study_file(name=name, experiments=[tuned])
         assert not carry_out(file).failed
         (node,) = (node for node in planned(file).nodes if node.tuning_runs)

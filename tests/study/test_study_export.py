@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from actbench.activations.custom.loading import UNTRUSTED_MARKER
-from actbench.report.sections import Contents
+from actbench.report import sections
 from actbench.store import list_runs
 from actbench.store.private_paths import PublicRun, public_records
 from actbench.training.pretrain import Pretraining
@@ -24,7 +24,7 @@ from support.tiny import write_recipe
 pytestmark = pytest.mark.slow
 
 RUNS, STUDY = Path("runs"), Path("runs/paper")
-N_RUNS = 3 * (6 + 2)  # with the tuning runs
+N_RUNS = 3 * (6 + 3)  # with the tuning runs
 MINE = """from pathlib import Path
 
 import torch
@@ -47,24 +47,28 @@ def made_up_loss(self, **_):
     name, seed = self.recipe.model.activation.name.rpartition(":")[2], self.recipe.seed
     if (name, seed) == ("added", 5):
         return float("nan")
-    return 3 - self.recipe.optimizer.lr + {"Mine": -0.02 + NOISE[seed % 6], "added": NOISE[seed % 5]}.get(name, 0)
+    return (
+        3
+        + abs(self.recipe.optimizer.lr - 2e-3)
+        + {"Mine": -0.02 + NOISE[seed % 6], "added": NOISE[seed % 5]}.get(name, 0)
+    )
 
 
 @pytest.fixture(scope="module", autouse=True)
 def _in_this_process():
     """Also leaves figures blank, because drawing them would take most of the time."""
 
-    def draw_blank(contents, name, title, caption, plot, detail=False, draw=Contents._draw):
+    def draw_blank(folder, name, title, caption, plot, draw=sections.draw):
         def blank(path):
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text("<svg></svg>")
 
-        return draw(contents, name, title, caption, blank, detail)
+        return draw(folder, name, title, caption, blank)
 
     with (
         mock.patch("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs)),
         mock.patch.object(Pretraining, "_validation_loss", made_up_loss),
-        mock.patch.object(Contents, "_draw", draw_blank),
+        mock.patch.object(sections, "draw", draw_blank),
     ):
         yield
 
@@ -77,7 +81,7 @@ def author(tmp_path_factory, corpus_file, _in_this_process):
     write_recipe(folder, corpus, "gpt", model={"n_layers": 1})
     (folder / "mine.py").write_text(MINE)
     (folder / "more.py").write_text("def added(x):\n    return x * x.tanh()\n")
-    tuned = experiment("gpt.yaml", ["gelu", "mine.py:Mine"], range(6), grid={"optimizer.lr": [1e-3, 2e-3]})
+    tuned = experiment("gpt.yaml", ["gelu", "mine.py:Mine"], range(6), grid={"optimizer.lr": [1e-3, 2e-3, 4e-3]})
     claim = {"text": "Mine is better.", "activation": "Mine"}
     study = {"name": "paper", "title": "A paper", "claim": claim, "experiments": [tuned]}
     (folder / "study.yaml").write_text(yaml.safe_dump(study))

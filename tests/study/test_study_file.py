@@ -8,6 +8,7 @@ from support.commands import command
 from support.faults import refusal
 from support.studies import experiment, finetuning, planned
 
+ONE = experiment("gpt.yaml")
 SIX, TWO = experiment(seeds=range(6)), experiment("gpt.yaml", seeds=(0, 1))
 PROBES, GLUE, SQUAD = ({"finetune": name, "seeds": [0]} for name in ("probes", "glue", "squad"))
 
@@ -84,8 +85,8 @@ def test_a_claim_that_the_runs_cannot_judge_is_refused(problems):
         ({"model": "tiny-brt"}, [SIX], "did you mean 'tiny-bert'?"),
         ({"task": "cola"}, [SIX], "no run is fine-tuned or scored on the claim's task"),
         ({"activation": "gelu"}, [SIX], "is the baseline itself"),
-        ({}, [SIX, TWO], "needs 6 pre-training seeds to be judged, and tiny-gpt has 2"),
-        ({}, [TWO, experiment("gpt.yaml", ["raf"], range(6))], "and tiny-gpt has 2"),
+        ({}, [SIX, ONE], "needs 2 pre-training seeds to be judged, and tiny-gpt has 1"),
+        ({}, [ONE, experiment("gpt.yaml", ["raf"], range(6))], "and tiny-gpt has 1"),
         ({}, [SIX, experiment("gpt.yaml", ["gelu", "silu"])], "about all models, and tiny-gpt has no raf"),
     ):
         assert expected in problems(*experiments, claim={"text": "A claim.", "activation": "raf", **claim})
@@ -231,13 +232,13 @@ def test_a_plan_says_when_no_model_has_the_seeds_for_a_verdict(study_file):
     def warnings(*experiments):
         return command("study", "plan", study_file(experiments=list(experiments))).stderr
 
-    five = experiment(seeds=range(5), grid={"optimizer.lr": [1e-3, 1e-2]})  # the grid's seed makes no pair
+    one = experiment(seeds=[0], grid={"optimizer.lr": [1e-3, 1e-2]})  # the grid's seed makes no pair
     assert (
-        "too few seeds for any verdict: a verdict needs 6 paired pre-training seeds, and the study has 5"
-        in warnings(five)
+        "too few seeds for any verdict: a verdict needs 2 paired pre-training seeds, and the study has 1"
+        in warnings(one)
     )
-    assert "the study has 2" in warnings(TWO, experiment("gpt.yaml", ["gelu"], range(6)))
-    assert "too few" not in warnings(SIX, TWO)
+    assert "the study has 1" in warnings(ONE, experiment("gpt.yaml", ["gelu"], range(6)))
+    assert "too few" not in warnings(SIX, ONE)
 
 
 def test_a_study_and_a_recipe_are_told_apart_in_one_line():

@@ -1,18 +1,21 @@
 """What a study does with a user's own function and options: its ending, a rehearsal, and what it remembers."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 
+from actbench.analysis.plan import StudyPlan
+from actbench.analysis.results import compare_runs
 from actbench.config.shipped import find_file
-from actbench.report.page import StudyText, write_report
 from actbench.store import list_runs
 from actbench.study import Changes, load_study, open_study, run_study
 from actbench.study.reading.remembered import remember
 from support import fake_runs
 from support.commands import command
 from support.paths import ROOT
+from support.rows import reported, screen
 from support.studies import Here, carry_out, experiment, finetuning
 
 RUNS = Path("runs")
@@ -26,18 +29,13 @@ def _files(tiny_recipe, write):
 
 
 @pytest.mark.slow
-def test_the_added_function_comes_before_the_papers_claim(study_file):
+def test_the_added_function_has_the_last_sentence_and_the_paper_keeps_its_claim(study_file):
     claim = {"text": "RAF wins.", "activation": "raf", "paper": -0.1}
     claims = load_study(study_file(claim=claim, experiments=[experiment(seeds=range(6))])).study.all_claims
     runs = fake_runs.pairs(RUNS) + fake_runs.over_seeds(RUNS, {"relu": [5.2 + noise for noise in fake_runs.NOISE]})
-    ending = write_report(Path("report"), StudyText("Title", "", claims, added=("relu",)), runs, "gelu").followed_by
-    assert [(row.values["claim"], row.values["paper"], row.values["verdict"]) for row in ending.rows] == [
-        ("1. relu beats gelu in the validation loss", None, "refuted"),
-        ("2. RAF wins.", "−0.1", "supported"),
-    ]
-    page, data = Path("report/report.html").read_text(), json.loads(Path("report/tables.json").read_text())
-    assert page.index("Claim: relu beats") < page.index("Claim: RAF wins")
-    assert [data["claim"]["activation"], data["added"][0]["activation"]] == ["raf", "relu"]
+    ending = screen(reported(Path("report"), runs, StudyPlan(claims=tuple(claims), added=("relu",))))
+    assert "relu is worse than gelu" in ending.splitlines()[-1] and re.search(r"RAF wins\. +−0.1 .* supported", ending)
+    assert "relu is worse than gelu" in Path("report/report.html").read_text()
 
 
 @pytest.mark.slow
@@ -45,10 +43,10 @@ def test_namesakes_are_told_apart_by_their_files_and_the_report_remembers_them(s
     path = study_file(experiments=[experiment(activations=["gelu"])])
     changes = Changes(keys=("budget.steps=3",), activations=("monday.py:act", "friday.py:act"))
     remember(changes, path, RUNS / "small")
-    ending = run_study(open_study(path, RUNS, changes=changes), Here(RUNS)).verdicts.to_text(200)
+    ending = screen(run_study(open_study(path, RUNS, changes=changes), Here(RUNS)).results)
     (monday,) = [run.name for run in RUNS.glob("*-act-*") if "relu" in next(run.glob("*.py")).read_text()]
     tables = json.loads((RUNS / "small/tables.json").read_text())["tables"]
-    rows = next(table["rows"] for table in tables if table["title"].startswith("Pre-training"))
+    rows = next(table["rows"] for table in tables if table["title"].startswith("Mean validation loss"))
     (label,) = [row["activation"] for row in rows if monday in row["runs"]]
     assert f"{label} is monday.py:act." in ending and "is friday.py:act." in ending
 
@@ -109,8 +107,8 @@ def test_a_text_goes_by_its_name_unless_another_has_that_too():
     parents = fake_runs.pairs(RUNS)
     texts = ["data/corpora/news.txt", "a/valid.txt", "b/valid.tokens"]
     runs = [fake_runs.perplexity(RUNS, parent, text) for parent in parents for text in texts]
-    ending = write_report(Path("report"), StudyText("Title", ""), parents + runs, "gelu")
-    assert {row.cells[1] for row in ending.rows} >= {"loss on news", "loss on a/valid.txt", "loss on b/valid.tokens"}
+    tasks = {setup.task for setup in compare_runs(parents + runs, "gelu").sides}
+    assert tasks >= {"news", "a/valid.txt", "b/valid.tokens"}
 
 
 def test_a_study_in_the_record_is_found_by_its_name_and_by_its_path():

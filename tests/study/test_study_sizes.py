@@ -40,7 +40,8 @@ def study(study_file):
 
 @pytest.fixture
 def extrapolating(study):
-    return study({SIZE: SIZES, "seed": [0, 1]}, grid={"optimizer.lr": [2e-3, 4e-3]}, extrapolate_grid=True)
+    tuning = {"grid": {"optimizer.lr": [2e-3, 4e-3]}, "extend_grid": False, "extrapolate_grid": True}
+    return study({SIZE: SIZES, "seed": [0, 1]}, **tuning)
 
 
 def test_the_keys_of_one_axis_vary_together(study):
@@ -95,7 +96,7 @@ def test_each_activation_trains_at_its_own_extrapolated_rate_and_is_compared_at_
         return 3 + math.log(recipe.optimizer.lr / best) ** 2 + recipe.seed % 2 * best
 
     monkeypatch.setattr(Pretraining, "_validation_loss", loss)
-    monkeypatch.setattr("actbench.report.sections.Contents.sections", lambda *_: [])
+    monkeypatch.setattr("actbench.report.page.sections", lambda *_: [])
     graph, launcher = open_study(extrapolating, RUNS, changes=Changes(activations=("relu",))), Here(RUNS)
     with mock.patch("actbench.study.record.write_report"):
         run_study(graph, launcher, only=["large"])
@@ -105,11 +106,11 @@ def test_each_activation_trains_at_its_own_extrapolated_rate_and_is_compared_at_
     doublings = math.log(size["large"] / size["medium"]) / math.log(size["medium"] / size["small"])
     assert rates == {("large", "gelu"): pytest.approx(2e-3 / 2**doublings, rel=5e-3), ("large", "relu"): 4e-3}
     (row,) = json.loads(command("runs", "test", "--json").stdout)["tables"][-1]["rows"]
-    assert (row["model"], row["activation"], row["verdict"]) == ("large", "relu", "too few seeds")
+    assert (row["model"], row["activation"], row["pairs"]) == ("large", "relu", 2)
 
     assert run_study(graph, rest := Here(RUNS)).finished == 8 + 12 and len(rest.tasks) == 8
-    (slope,) = json.loads(command("plot", "scaling", "--json").stdout)["scaling"]
-    assert [point["model"] for point in slope["sizes"]] == ["small", "medium", "large"]
+    (sentence,) = json.loads(command("plot", "scaling", "--json").stdout)["sentences"]
+    assert "the comparison in small has no verdict" in sentence, "its best learning rate is at the edge of the grid"
     assert "extrapolated" in (RUNS / "small/methods.md").read_text(encoding="utf-8")
 
 

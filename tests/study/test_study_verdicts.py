@@ -6,14 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from actbench.analysis.claims import Claim, judge
-from actbench.analysis.comparisons import PlannedComparison, compare_runs
-from actbench.report.claims import claim_text
-from actbench.report.page import StudyText, write_report
+from actbench.analysis.plan import PlannedComparison
+from actbench.analysis.results import compare_runs
 from actbench.study import load_study
 from support import fake_runs
 from support.commands import command
 from support.faults import refusal
+from support.rows import judged, preregistered, screen
 from support.studies import carry_out, experiment
 
 
@@ -23,21 +22,18 @@ def test_a_finished_study_prints_its_verdicts_and_json_keeps_its_keys(study_file
     carry_out(path)
     arguments = ("study", "run", path, "--runs", tmp_path / "runs")
     printed = command(*arguments, check=0).stdout
-    assert re.search(r"validation loss +relu +gelu +1 .* too few seeds", printed)
+    assert re.search(r"relu .* too few seeds", printed)
     assert set(json.loads(command(*arguments, "--json", check=0).stdout)) == {"report", "finished", "failed"}
 
 
-def test_a_higher_loss_is_worse_and_a_higher_score_is_better(tmp_path, monkeypatch):
-    monkeypatch.setattr("actbench.report.sections.Contents.sections", lambda *_: [])
+def test_a_higher_loss_is_worse_and_a_higher_score_is_better(tmp_path):
     runs = fake_runs.pairs(tmp_path, shift=0.05)
     for parent in list(runs):
         score = 0.6 if parent.activation == "gelu" else 0.7 + parent.seed / 100
         runs.append(fake_runs.finetune(tmp_path, parent, "sst2", score=score))
-    text = StudyText("Title", "", (Claim(text="RAF wins.", activation="raf"),))
-    table = write_report(tmp_path / "report", text, runs, "gelu")
-    verdicts = {row.values["result"]: row.values["verdict"] for row in table.rows}
-    assert verdicts == {"validation loss": "worse", "sst2 (stand-in)": "better"}
-    assert re.search(r"RAF wins\. .* nats +refuted", table.to_text())
+    results = compare_runs(runs, "gelu", preregistered({"text": "RAF wins.", "activation": "raf"}))
+    assert [each.verdict for each in results.comparisons] == ["worse", "better"]
+    assert re.search(r"RAF wins\. .* nats +refuted", screen(results))
 
 
 @pytest.mark.slow
@@ -49,32 +45,18 @@ def test_a_models_verdicts_come_before_the_next_model_trains(study_file, tiny_re
     outcome = carry_out(path, on_progress=lambda ended: events.append(ended.done), on_verdicts=events.append)
     early = events.pop(2)
     assert events == [1, 2, 3, 4]  # the last model's verdicts are the study's
-    assert list(early.rows) == [row for row in outcome.verdicts.rows if row.values["model"] == "gpt"]
+    final = [each.mean for each in outcome.results.comparisons if each.setup.model == "gpt"]
+    assert [row.values["difference"]["mean"] for row in early.rows] == final
 
 
 def test_a_claim_is_judged_against_its_rival(tmp_path):
     losses = {"gelu": [5.0] * 6, "swiglu": [4.8] * 6, "raf": [4.9 + noise for noise in fake_runs.NOISE[:6]]}
     runs = fake_runs.over_seeds(tmp_path, losses)
-    stated = [PlannedComparison(activation="raf", against="swiglu")]
-    family = compare_runs(runs, "gelu", stated=stated)
-    claims = [Claim(text="RAF wins.", activation="raf", against=rival) for rival in (None, "gelu", "swiglu")]
-    assert [judge(claim, family)[0] for claim in claims] == ["supported", "supported", "refuted"]
-    without_rival = compare_runs([run for run in runs if run.activation != "swiglu"], "gelu", stated=stated)
-    verdict, (finding,) = judge(claims[-1], without_rival)
-    assert verdict == "cannot be judged" and "no finished run with swiglu" in finding.why
-
-
-def test_a_card_says_that_not_supported_means_inconclusive(tmp_path):
-    losses = {"gelu": [5.0] * 6, "raf": [4.9, 5.1] * 3}
-    family = compare_runs(fake_runs.over_seeds(tmp_path, losses), "gelu")
-    card = claim_text(Claim(text="RAF wins.", activation="raf"), family)
-    assert card.verdict == "not supported" and card.word == "inconclusive"
-    assert "nats. Measured at 434,856 parameters after 200 steps (1.9 tokens per parameter)." in card.brief
-    tuned = [fake_runs.finetune(tmp_path, run, "cola") for cohort in family.cohorts for run in cohort.runs]
-    on_task = claim_text(Claim(text="RAF wins.", activation="raf", task="cola"), compare_runs(tuned, "gelu"))
-    assert "Measured at 434,856 parameters after 200 steps (1.9 tokens per parameter)." in on_task.brief
-    very_short = compare_runs(fake_runs.over_seeds(tmp_path / "short", losses, steps=4), "gelu")
-    assert "(0.038 tokens per parameter)." in claim_text(Claim(text="RAF wins.", activation="raf"), very_short).brief
+    extra = (PlannedComparison(activation="raf", against="swiglu"),)
+    verdicts = [judged(runs, comparisons=extra, against=rival).verdict for rival in (None, "gelu", "swiglu")]
+    assert verdicts == ["supported", "supported", "refuted"]
+    without_rival = judged([run for run in runs if run.activation != "swiglu"], comparisons=extra, against="swiglu")
+    assert without_rival.verdict == "cannot be judged" and "no finished run with swiglu" in without_rival.sentences[0]
 
 
 def test_a_claims_rival_must_be_in_a_comparison(study_file, tiny_recipe):
@@ -85,16 +67,6 @@ def test_a_claims_rival_must_be_in_a_comparison(study_file, tiny_recipe):
     }
     assert "add {activation: raf, against: relu} to comparisons" in refusal(load_study, study_file(**keys))
     assert load_study(study_file(**keys, comparisons=[{"activation": "raf", "against": "relu"}])).jobs
-
-
-def test_the_first_screen_has_the_learned_functions_in_place_of_what_the_figure_shows(tmp_path, monkeypatch):
-    monkeypatch.setattr("actbench.report.sections.Contents.sections", lambda *_: [])
-    runs = [*fake_runs.pairs(tmp_path), fake_runs.pretrain(tmp_path, "relu")]
-    write_report(tmp_path, StudyText("Title", ""), runs, "gelu")
-    page = (tmp_path / "report.html").read_text()
-    assert 'aria-label="Learned activations"' in page and "better than gelu" not in page
-    assert page.index("relu against gelu has no verdict") < page.index("<svg")
-    assert "better than gelu" in (tmp_path / "report.md").read_text()
 
 
 def test_reproduce_has_six_fresh_pairs_for_each_claim():

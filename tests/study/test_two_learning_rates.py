@@ -47,7 +47,7 @@ def pretend_to_train(graph, best):
 
 
 def test_the_cost_of_two_learning_rates_is_a_sum_and_the_plan_knows_it(study_file):
-    tuned = experiment("gpt.yaml", ["raf"], seeds=[0, 1], grid=GRID, extend_grid=True)
+    tuned = experiment("gpt.yaml", ["raf"], seeds=[0, 1], grid=GRID)
     graph = open_study(study_file(experiments=[tuned], baseline="raf", exchange_rate=True), RUNS)
     plan = estimate(graph)
     recipes, totals = pretend_to_train(graph, {"tiny-gpt": (2e-3, 2e-2)})
@@ -59,7 +59,7 @@ def test_the_cost_of_two_learning_rates_is_a_sum_and_the_plan_knows_it(study_fil
 
 
 def test_each_learning_rate_is_extended_and_interpolated(study_file):
-    tuned = experiment("gpt.yaml", ["raf"], grid=GRID, extend_grid=True, interpolate_grid=True)
+    tuned = experiment("gpt.yaml", ["raf"], grid=GRID, interpolate_grid=True)
     graph = open_study(study_file(experiments=[tuned], baseline="raf"), RUNS)
     recipes, totals = pretend_to_train(graph, {"tiny-gpt": (7e-3, 9e-3)})
     *tuning, final = map(rates, recipes)

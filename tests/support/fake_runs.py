@@ -111,6 +111,7 @@ def transfer(root, parent, score):
     name = f"{parent.info['task']['name']} to other"
     about = {key: parent.info[key] for key in ("finetune", "finetune_seed")}
     about["task"] = {**parent.info["task"], "name": name}
+    about["data"] = {**parent.info["data"], "trained_rows": 0}
     headline = {"metric": "accuracy", "value": score}
     result = {"task": name, "scores": {"test": {"accuracy": score}}, "headline": headline, "examples": 100}
     return follow_up(root / f"{parent.id}-other", parent, {"kind": "evaluate", "measure": "transfer", **about}, result)
@@ -130,6 +131,7 @@ def perplexity(root, parent, text="some text", loss=None):
     loss = loss or parent.summary["validation_loss"] + 0.1
     headline = {"metric": "perplexity", "value": math.exp(loss)}
     result = {"loss": loss, "perplexity": math.exp(loss), "bits_per_byte": None, "headline": headline}
+    result["trained_share"] = 0.0
     digest = identity_hash({"text": text.rpartition("/")[2]})
     about = {"kind": "evaluate", "data": {"text": text, "hash": digest}}
     return follow_up(root / f"{parent.id}-perplexity-{digest}", parent, about, result)

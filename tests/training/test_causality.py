@@ -6,10 +6,9 @@ from torch import nn
 
 from actbench import try_activations
 from actbench.activations.custom.check import check
-from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.leaks import discredited
+from actbench.analysis.results import compare_runs
 from actbench.errors import Leaked
-from actbench.report.caveats import caveats
 from actbench.store import Run, list_runs
 from actbench.training.causality import sees_later_tokens
 from support.faults import refusal
@@ -125,20 +124,20 @@ def test_one_seed_that_leaks_discredits_the_others(recipe, unchecked, monkeypatc
     train(recipe, SHIFT)
     runs = list_runs(recipe.parent / "runs")
     assert {run.id for run in runs} - discredited(runs) == {baseline.id}
-    assert any("Shift gets no verdict" in caveat for caveat in caveats(runs, "gelu"))
-    assert [variant.label for variant in compare_runs(runs, "gelu").cohorts[0].variants] == ["gelu"]
+    (comparison,) = compare_runs(runs, "gelu").comparisons
+    assert comparison.mean is None and "Shift is discredited by a leak" in comparison.reason
 
 
 @pytest.mark.slow
-def test_a_trial_has_no_result_for_an_activation_of_which_one_run_has_leaked(recipe, write, monkeypatch):
+def test_a_trial_has_no_verdict_on_an_activation_of_which_one_run_has_leaked(recipe, write, monkeypatch):
     answers = iter([True])
     monkeypatch.setattr("actbench.training.pretrain.sees_later_tokens", lambda *_: next(answers, False))
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     write("def ramp(x): return x.relu()", "ramp.py")
     summary = try_activations("ramp.py:ramp", against="gelu", recipe=recipe, seeds=2)
-    assert [result.label for result in summary.results] == ["gelu"]
+    assert [result.standing for result in summary.results] == ["baseline", "runs failed"]
     assert "see later tokens" in next(iter(summary.failed.values()))
-    assert summary.advice[0].startswith("ramp.py:ramp gets no verdict")
+    assert summary.advice[0].startswith("ramp gets no verdict") and "leak" in summary.advice[0]
 
 
 @pytest.mark.slow

@@ -9,10 +9,10 @@ import pytest
 import torch
 from datasets import Dataset
 
-from actbench.analysis.aggregates import how_counted, mean_over_tasks, over_tasks
 from actbench.analysis.cohorts import cohorts
-from actbench.analysis.comparisons import compare_runs
 from actbench.analysis.curves import curves_over_training
+from actbench.analysis.results import compare_runs
+from actbench.analysis.suites import how_counted, mean_over_tasks
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
 from actbench.data.tasks.squad import TASKS
@@ -76,10 +76,10 @@ def test_protocols_are_never_compared_and_a_report_says_which_score_chose_the_ep
         for task in ("qnli", "rte"):
             runs.append(fake_runs.finetune(tmp_path, parent, task, score=score))
             runs.append(fake_runs.finetune(tmp_path, parent, task, score=0.8, settings={"protocol": "official"}))
-    means = {(mean.model, mean.label): mean.mean.mean for mean in over_tasks(compare_runs(runs, "gelu").finetuning)}
-    assert means["bert-nano (protocol raft)", "raf"] == pytest.approx(72)
-    assert means["bert-nano (protocol official)", "raf"] == pytest.approx(80)
-    assert "(protocol official)" in " ".join(caveats(runs, "gelu"))
+    results = compare_runs(runs, "gelu")
+    means = {each.setup.model: each.mean for each in results.comparisons if each.setup.tasks}
+    assert means == pytest.approx({"bert-nano (protocol raft)": 2, "bert-nano (protocol official)": 0})
+    assert "(protocol official)" in " ".join(caveats(results))
 
 
 def test_a_run_recorded_without_the_newer_settings_is_compared_with_unclipped_runs(tmp_path):

@@ -6,6 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from actbench.analysis.results import compare_runs
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.data.tasks.base import Example, Question
 from actbench.data.tasks.encoding import Cut
@@ -89,7 +90,9 @@ def test_cuts_are_warned_of_once_before_training_and_recorded_in_each_run(encode
     assert messages[0].startswith("warning: toy: 20 of 20 training and 5 of 20 dev examples are truncated to 32 tokens")
     assert sum("are truncated" in message for message in messages) == 1
     assert [run.summary["truncated"] for run in runs] == [{"train": 1.0, "dev": 0.25}] * 2
-    assert any(caveat.startswith("On toy, 25% of the scored examples") for caveat in caveats(runs, "gelu"))
+    assert any(
+        caveat.startswith("On toy, 25% of the scored examples") for caveat in caveats(compare_runs(runs, "gelu"))
+    )
 
 
 def test_a_table_is_read_whole_if_the_model_can_and_is_cut_only_on_request(tmp_path, corpus_file):
@@ -139,7 +142,7 @@ def test_a_constant_answer_is_said_and_recorded_by_evaluation_set(encoder, tmp_p
     run = finetuned(encoder, tmp_path, (messages := []).append, data=data)
     assert run.summary["constant_answer"] == {"dev": True, "one label": False}
     assert messages[-1].endswith("(the same answer to every example)")
-    assert any(caveat.startswith("On toy, every example gets the same answer") for caveat in caveats([run], "gelu"))
+    assert [each.is_constant for each in compare_runs([run], "gelu").observations] == [True]
 
 
 def test_the_command_says_both_beside_the_scores_also_of_finished_runs_and_in_a_transfer(encoder, write):

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from actbench.analysis.comparisons import compare_runs
+from actbench.analysis.results import compare_runs
 from actbench.analysis.two_runs import side_by_side
 from actbench.data.corpus.split import split_hash
-from actbench.report.tables.scores import validation_sets_table
+from actbench.report.tables.by_task import suite_tables
 from actbench.store import Run
 from support import fake_runs
 from support.faults import refusal
@@ -52,8 +52,8 @@ def test_sets_are_recorded_and_change_no_weight(actbench, tiny_recipe, texts, tm
     assert "validation sets" in shown and "sums loss" in " ".join(shown.split())
     by_set = actbench("runs", "list", "--columns", "run,validation_sets.sums.loss", "--json", check=0).stdout
     assert losses["sums"]["loss"] in [row["validation_sets.sums.loss"] for row in json.loads(by_set)["runs"]]
-    (row, *_) = validation_sets_table(compare_runs([named], "gelu")).rows
-    assert row.values["set"] == "prose" and row.values["loss"]["mean"] == losses["prose"]["loss"]
+    (table,) = suite_tables(compare_runs([named], "gelu"))
+    assert table.rows[0].values["tasks"] == {name: losses[name]["loss"] for name in ("prose", "sums")}
 
 
 def test_a_sets_text_counts_and_its_path_does_not(tiny_recipe, texts, tmp_path):
@@ -90,20 +90,15 @@ def with_set(root, seed, loss, text="a", activation="gelu"):
     return run
 
 
-def test_a_row_is_of_one_text_and_of_those_that_were_measured_on_it(tmp_path):
-    by_seed = {1: (3.0, "aaaa1"), 2: (3.5, "aaaa1"), 3: (5.0, "bbbb2")}
-    runs = [with_set(tmp_path, 0, None), *(with_set(tmp_path, seed, *result) for seed, result in by_seed.items())]
-    assert validation_sets_table(compare_runs(runs[:1], "gelu")).rows == ()
-    rows = validation_sets_table(compare_runs(runs, "gelu")).rows
-    assert [(row.values["set"], row.values["loss"]["mean"], row.cells[3]) for row in rows] == [
-        ("q", pytest.approx(3.25), "2"),
-        ("q #bbbb", 5.0, "1"),
-    ]
+def test_a_sets_loss_is_the_mean_of_the_runs_that_were_measured_on_it(tmp_path):
+    runs = [with_set(tmp_path, seed, loss) for seed, loss in enumerate((None, 3.0, 3.5))]
+    assert suite_tables(compare_runs(runs[:1], "gelu")) == []
+    assert suite_tables(compare_runs(runs, "gelu"))[0].rows[0].values["tasks"] == {"q": 3.25}
 
 
 def test_two_texts_under_one_name_are_not_compared(tmp_path):
     runs = with_set(tmp_path, 0, 3.0, "aaaa1"), with_set(tmp_path, 0, 5.0, "bbbb2", "relu")
-    assert [row.values["set"] for row in validation_sets_table(compare_runs(runs, "gelu")).rows] == ["q", "q #bbbb"]
+    assert compare_runs(runs, "gelu").comparisons[-1].reason == "the runs also differ in the text of the set q"
     result = side_by_side(*runs)
     assert "validation set q is a different corpus" in result["why"] and "validation_sets" not in str(result["results"])
 

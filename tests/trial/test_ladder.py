@@ -10,7 +10,6 @@ from unittest.mock import Mock
 import pytest
 
 from actbench import try_activations
-from actbench.analysis.trials import Evidence
 from actbench.config import load_recipe
 from actbench.data.corpus.source import Document
 from actbench.evaluation.load import load
@@ -49,39 +48,31 @@ def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_
     words = ["try", TANH, "--against", "gelu", "--seeds", 2, "--jobs", 1, "--ladder", "--minutes"]
     assert "needs --minutes" in command(*words, 1, check=2).stderr
     first = command(*words, 8)
-    assert first.stderr.index("training up to rung 1 of 3") < first.stderr.index("[1/4]")
-    assert "needs --minutes" in first.stdout and not list(Path("runs").glob("rung-*"))
+    assert first.stderr.index("ends at rung 1: rung 2 needs --minutes") < first.stderr.index("[1/4]")
+    assert not list(Path("runs").glob("rung-*"))
 
     second = command(*words, 100_000, "--json")
-    before, _, after = second.stderr.partition("finished runs: 4; jobs remaining: 4")
-    assert "MB of text, but has" in before and before.count(": too few seeds") == after.count(": too few seeds") == 1
+    assert "MB of text, but has" in second.stderr and second.stderr.count("will take about") == 1
     report = json.loads(second.stdout)
     assert {row["model"] for row in report["results"]} == {"tiny-gpt", "rung-2"} and "--rungs 2" in report["command"]
     assert json.loads(command(*shlex.split(report["command"])[1:], "--json").stdout) == report
-    (folder,) = Path("runs").glob("try-*")
-    assert (folder / "ladder.svg").read_text().count('<g id="xtick_') == 2
     (slope,) = report["scaling"]
     assert [size["model"] for size in slope["sizes"]] == ["tiny-gpt", "rung-2"] and slope["seeds"] == 2
 
+    (folder,) = Path("runs").glob("try-*")
     stored = {path: path.read_bytes() for path in folder.glob("*.*")}
     lower = command(*words, 8)
-    assert "parameters: finished" in lower.stderr and "an earlier ladder with more rungs" in lower.stdout
-    assert {path: path.read_bytes() for path in stored} == stored and "writing" not in lower.stderr
+    assert "will take" not in lower.stderr and f"{folder.name}-1" in lower.stdout
+    assert {path: path.read_bytes() for path in stored} == stored
 
 
 @pytest.mark.slow
-def test_a_download_is_announced_first_and_begins_when_its_rung_is_reached(tiny_ladder, write, monkeypatch):
+def test_a_download_is_announced_and_a_ladder_without_the_hub_ends_below_it(tiny_ladder, write, monkeypatch):
     write("{extends: gpt.yaml, name: rung-2, corpus: {source: hub, dataset: a/b, max_tokens: 2000000}}", "2.yaml")
-    finished_by_then = []
-
-    def offline(*_):
-        finished_by_then.append(len(list(Path("runs").glob("*/manifest.json"))))
-        raise ConnectionError
-
-    monkeypatch.setattr("actbench.data.hub._commit", offline)
+    monkeypatch.setattr("actbench.data.hub._commit", Mock(side_effect=ConnectionError))
     done = command("try", TANH, "--against", "gelu", "--seeds", 2, "--ladder", "--rungs", 2)
     assert done.stderr.index("a download of up to 5.0 MB") < done.stderr.index("[1/4]")
-    assert finished_by_then == [4] and "the hub cannot be reached" in done.stdout
+    assert "the hub cannot be reached" in " ".join(done.stderr.split()) and "--rungs 1" in done.stdout
 
 
 @pytest.mark.slow
@@ -90,38 +81,18 @@ def test_cached_tokens_and_the_baselines_runs_are_not_announced_again(tiny_ladde
     texts = corpus_file.read_text().splitlines()
     monkeypatch.setattr("actbench.data.hub._commit", lambda *_: "a" * 40)
     monkeypatch.setattr("actbench.data.hub._documents", lambda *_: (Document([text], None) for text in texts))
-    monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 600.0)
+    monkeypatch.setattr(timing, "START_S", 600)
     words = ["--against", "gelu", "--seeds", 2, "--jobs", 1, "--ladder", "--rungs", 2]
-    first, second = (command("try", name, *words).stderr for name in (TANH, "raf"))
-    assert "about 80" in first and "a download of up to" in first
+    first, second = (command("try", name, *words).stderr for name in ("relu", "silu"))
+    assert "about 60" in first and "a download of up to" in first
     assert "about 40" in second and "a download of up to" not in second
 
 
 @pytest.mark.slow
 def test_too_little_disk_is_refused_before_anything_trains(tiny_ladder, monkeypatch):
-    monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 1.0)
-    monkeypatch.setattr(ladder, "shutil", Mock(disk_usage=lambda folder: Mock(free=2e6)))
+    monkeypatch.setattr("actbench.trial.machine.shutil", Mock(disk_usage=lambda folder: Mock(free=1e6)))
     message = refusal(try_activations, TANH, against="gelu", seeds=2, ladder=True)
-    assert "2.0 MB are free" in message and "--rungs 1" in message and not list(Path("runs").glob("tiny-*"))
-
-
-def test_runs_and_tokens_that_fit_apart_are_refused_on_one_disk(monkeypatch, tmp_path):
-    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "cache"))
-    monkeypatch.setattr(ladder, "shutil", Mock(disk_usage=lambda folder: Mock(free=5e6)))
-    ladder._check_disk(ladder.Cost(run_bytes=3e6, cache_bytes=2e6), 1, tmp_path / "runs")
-    message = refusal(ladder._check_disk, ladder.Cost(run_bytes=3e6, cache_bytes=3e6), 1, tmp_path / "runs")
-    assert "needs 6.0 MB of disk, and 5.0 MB are free" in message
-
-
-@pytest.mark.slow
-def test_a_rung_is_timed_compiled_if_it_trains_compiled(monkeypatch, tmp_path):
-    def seconds(trial, *_):
-        return [(None, 1.0 if trial.recipes[0].hardware.compile == "always" else 2.0)]
-
-    monkeypatch.setattr("actbench.training.runtime.hardware.has_compiler", lambda device: True)
-    monkeypatch.setattr(timing, "_train_briefly", seconds)
-    trials = SHIPPED, replace(SHIPPED, steps=2)
-    assert [timing._seconds_of_step(each, 1, timing.Machine(tmp_path, None)) for each in trials] == [1.0, 2.0]
+    assert "1.0 MB are free" in message and "--runs" in message and not list(Path("runs").glob("tiny-*"))
 
 
 @pytest.mark.slow
@@ -134,21 +105,18 @@ def test_a_rung_has_at_least_the_micro_batches_that_are_asked_for_and_they_divid
 
 @pytest.mark.slow
 def test_a_loser_stays_behind_and_the_climb_ends_with_the_last_of_them(tiny_ladder, monkeypatch):
-    monkeypatch.setattr(Evidence, "is_worth_a_larger_model", property(lambda result: result.text != "relu"))
-    monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 1.0)
+    monkeypatch.setattr("actbench.trial.stages.is_loss", lambda row: row.activation.startswith("relu"))
     options = {"against": "gelu", "seeds": 2, "ladder": True}
-    assert try_activations("relu", **options).trial.rungs == 1 and not list(Path("runs").glob("rung-*"))
+    assert len(try_activations("relu", **options).results) == 2 and not list(Path("runs").glob("rung-*"))
     both = try_activations(["relu", TANH], **options)
     assert [result.text for result in both.results if result.model == "rung-2"] == ["gelu", TANH]
-    again = command("try", "relu", TANH, "--against", "gelu", "--seeds", 2, "--ladder").stderr
-    assert again.count("parameters: finished") == 2 and "a verdict after" not in again.partition("rung 3")[0]
 
 
 @pytest.mark.slow
 def test_a_rung_that_cannot_be_trained_ends_the_climb_below_it(tiny_ladder, write):
     write("{extends: gpt.yaml, name: rung-2, model: {n_heads: 7}}", "2.yaml")
-    summary = try_activations(TANH, against="gelu", seeds=2, ladder=True)
-    assert summary.trial.rungs == 1 and summary.next_rung.startswith("Rung 2 cannot be trained")
+    done = command("try", TANH, "--against", "gelu", "--seeds", 2, "--ladder")
+    assert "the ladder ends at rung 1" in done.stderr and "n_heads" in done.stderr and "--rungs 1" in done.stdout
 
 
 @pytest.mark.slow
@@ -178,7 +146,6 @@ def test_every_rung_is_larger_and_trains_as_long_for_its_size():
         assert recipe.corpus.source == "builtin" or (
             recipe.corpus.max_tokens > tokens and not recipe.model.recency_bias
         )
-    assert [setting.title.endswith("on another corpus") for setting in SHIPPED.settings] == [False] * 2 + [True] * 3
     assert SHIPPED.recipes[1:] == [load_recipe(file) for file in settings.HIGHER_RUNGS]
 
 

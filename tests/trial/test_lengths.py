@@ -8,14 +8,13 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import yaml
 
 from actbench import try_activations
 from actbench.config import load_recipe
 from actbench.store import list_runs
 from actbench.study.launchers.local import LocalLauncher
 from actbench.training.pretrain import Pretraining
-from actbench.trial import settings, timing
+from actbench.trial import settings
 from support.commands import command
 from support.faults import refusal
 from support.studies import Here
@@ -56,7 +55,7 @@ def known_losses(tiny_recipe, write, monkeypatch):
     monkeypatch.setitem(settings.SHORT_RECIPES, "muon", short)
     monkeypatch.setitem(settings.LONG_RECIPES, "muon", write("{extends: gpt.yaml, name: long, budget: {steps: 2}}"))
     monkeypatch.setattr(Pretraining, "_validation_loss", loss)
-    monkeypatch.setattr(timing, "_seconds_of_step", lambda *arguments: 1.0)
+    monkeypatch.setattr("actbench.trial.stages.seconds_of_step", lambda *arguments: 1.0)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
 
@@ -64,7 +63,7 @@ def known_losses(tiny_recipe, write, monkeypatch):
 @pytest.mark.slow
 def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses, monkeypatch):
     done = command("try", "relu", "silu", "--against", "gelu", "--json")
-    said = ["the verdict comes after", "[1/18]", "short runs: relu minus gelu is +0.02", "pretrain long-"]
+    said = ["the long runs will take", "[1/18]", "early result: relu minus gelu is +0.02", "pretrain long-"]
     assert sorted(said, key=done.stderr.index) == said
     as_written = [(name, is_long, False) for name in ("gelu", "relu", "silu") for is_long in (False, True)]
     assert trained() == dict.fromkeys([*as_written, ("relu", True, True)], 6)
@@ -75,32 +74,17 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert [row["verdict"] for row in report["first_look"]] == ["baseline", "worse", "better"]
     assert [row["worth"] for row in report["results"]] == [None] * 3
     relu, silu = report["advice"]
-    assert "relu is worse than gelu in the short runs, but its loss is 0." in relu
-    assert "nats lower after 2 steps. relu beats gelu" in relu
-    assert "in the short runs faded: " in silu and "When unscaled, silu has no gain" in silu
-    assert Path(report["figure"]).read_text().count('<g id="ytick_') == 2 * 2
+    assert relu.startswith("relu is better than gelu, both unscaled and scale-matched")
+    assert silu == "silu is worse than gelu by less than the margin when unscaled."
 
     again = command(*shlex.split(report["command"])[1:])
-    assert not any(words in again.stderr for words in ("comes after", "take about", "[1/", "also training"))
-    assert again.stdout.count("\nshort runs ") == again.stdout.count("\nlong runs ") == 2
-    assert "by less than the margin" in " ".join(again.stdout.split()) and list(report["training_lines"]) == ["relu"]
+    assert "will take" not in again.stderr and "[1/" not in again.stderr and list(report["training_lines"]) == ["relu"]
     assert '\n  actbench.swap(model, "relu", from_scratch=True, plain_blocks=True)\n' in again.stdout
 
-    relu, gelu = (report["units"][name] for name in ("relu", "gelu"))
-    assert relu["width"] == 64 and f"Max activation: relu {relu['largest_input']:.1f}, gelu" in again.stdout
-    needed = "Neurons needed per token, if zeroing the rest may raise perplexity by 1%"
-    assert f"\n{needed}: relu {relu['percent_needed']:.0f}% (" in again.stdout
-    assert relu != gelu
-
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
-    assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
+    assert "better" not in quick.to_text().partition("activation")[2] and quick.advice[1].endswith(report["command"])
     assert {row.model for row in quick.results} == {"tiny-gpt"} and not quick.training_lines
     assert [row["verdict"] for row in quick.facts()["results"]] == ["baseline", "not shown", "not shown"]
-    notes = sorted(yaml.safe_load(file.read_text())["note"] for file in Path("runs").glob("try-*/study.yaml"))
-    assert [note.partition("may fade. ")[2] for note in notes] == [
-        "The verdict comes from long.",
-        "They give no verdict.",
-    ]
 
 
 @pytest.mark.slow
@@ -120,25 +104,25 @@ def test_a_warning_of_every_run_is_printed_once(known_losses, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_win_names_a_divergence_at_the_first_look_and_its_steps(known_losses):
+def test_a_function_that_diverges_only_in_the_short_unscaled_runs_gets_long_runs(known_losses):
     summary = try_activations("mish", against="gelu")
-    assert summary.advice[0].startswith("mish diverged in 6 of 6 runs in the short runs. mish's loss is 0.01")
-    assert "\nmish:\n" in summary.to_text() and "\nMeasured after 2 steps. Longer training" in summary.to_text()
+    assert summary.results[1].wins and "mish diverged on 6 of 6 seeds" in " ".join(summary.to_text().split())
 
 
 @pytest.mark.slow
 def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(known_losses):
     summary = try_activations("relu", against="relu2")
-    assert summary.results[-1].standing == "leads as written"
+    assert summary.results[-1].standing == "level" and "its gain is due to scale" in summary.advice[0]
     assert trained()["relu2", True, True] == trained()["relu", True, True] == 6
-    shutil.rmtree(Path("runs", summary.results[-1].matched.ids[0]))
-    assert "effects of shape and scale: about" in command("try", "relu", "--against", "relu2").stderr
+    shutil.rmtree(summary.results[-1].matched_observations[0].run.folder)
+    assert "scale-matched runs of relu will take" in command("try", "relu", "--against", "relu2").stderr
 
 
 @pytest.mark.slow
-def test_a_function_that_wins_only_once_scaled_has_the_gain_of_its_scaled_form(known_losses):
-    (advice,) = try_activations("softplus", against="gelu").advice
-    assert advice.startswith("When scale-matched, softplus's loss is 0.020 nats lower than gelu's after 2 steps.")
+def test_a_function_that_wins_only_when_scale_matched_is_to_be_trained_that_way(known_losses):
+    summary = try_activations("softplus", against="gelu")
+    assert summary.advice[0].startswith("softplus is worse than gelu when unscaled, and is better than it when")
+    assert "matched_scale=" in str(summary.training_lines["softplus"])
 
 
 @pytest.mark.slow

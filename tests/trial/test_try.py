@@ -1,6 +1,7 @@
 """`actbench try` trains pairs and says which activation is better."""
 
 import json
+import math
 import re
 import shlex
 import subprocess
@@ -8,31 +9,26 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
+from unittest.mock import Mock
 
 import pytest
 
 from actbench import try_activations
 from actbench.activations.notation import split_activations
-from actbench.analysis.comparisons import compare_runs
-from actbench.analysis.speedups import speedups
-from actbench.config import load_recipe
 from actbench.report.page import write_report
-from actbench.store import Run, claim
-from actbench.study import load_study, open_study, run_study
-from actbench.study.pairing import check_device
-from actbench.study.tasks import perform
+from actbench.store import Run
+from actbench.study import load_study
+from actbench.training.pretrain import Pretraining
 from actbench.training.runtime.hardware import Hardware
 from actbench.trial import timing
+from actbench.trial.machine import Machine
 from actbench.trial.request import Trial, activation_spec
-from actbench.trial.results.comparison import trial_results
-from actbench.trial.results.evidence import Failures
 from actbench.trial.run import plan_trial
-from actbench.trial.timing import Machine, steps_that_fit
-from support import fake_runs
 from support.commands import command
 from support.faults import refusal
 from support.studies import Here, experiment, planned
 
+MACHINE = Machine(Path("runs"))
 FUNCTIONS = "def broken(x):\n    return x.clamp(min=0) / 0\n\ndef squared(x):\n    return x.relu() ** 2\n"
 DISGUISES = """from torch.nn import functional as F
 
@@ -54,7 +50,7 @@ def _here(write, monkeypatch):
 
 def plan(request):
     """The trial as it was planned, and its study."""
-    fitted, file = plan_trial(request, Machine(Path("runs"), lambda runs, folder: Here(runs)))
+    fitted, file = plan_trial(request, MACHINE)
     return fitted, load_study(file)
 
 
@@ -73,7 +69,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     monkeypatch.setenv("COLUMNS", "200")  # or a verdict may wrap
     recipe = tiny_recipe("gpt", budget={"steps": 3})
     first = command("try", "mine.py:squared", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--json")
-    assert "6 of 6 runs finished" in first.stderr and "too few seeds" in first.stderr
+    assert "6 of 6 runs finished" in first.stderr and "squared (matched scale)" in first.stderr
     report = json.loads(first.stdout)
     baseline, mine = report["results"]
     assert (baseline["activation"], mine["activation"], mine["pairs"]) == ("gelu", "squared", 2)
@@ -82,7 +78,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     text = command(*words, "--markdown", *site.split()).stdout
     assert "| squared | " in text and text.endswith(f"`{report['command']}`\n")
     screen = command(*words, *site.split()).stdout
-    assert f"{report['command']}\nTo use the same launcher and folder as here, append: {site}\n" in screen
+    assert f"To reproduce: {report['command']}\n" in screen
     by_hand = study_file(experiments=[experiment("gpt.yaml", ["gelu", "mine.py:squared"], [0, 1])])
     assert len(planned(by_hand).finished()) == 4 and len(list(Path("runs").glob("tiny-*"))) == 6, "and two matched"
 
@@ -92,8 +88,8 @@ def test_activations_of_one_name_are_told_with_their_files(tiny_recipe, write):
     names = [f"{write(f'def act(x): return {n} * x.relu()', f'v{n}.py')}:act" for n in (1, 2)]
     recipe = tiny_recipe("gpt", budget={"steps": 1})
     done = command("try", *names, "--against", "gelu", "--recipe", recipe, "--seeds", 2)
-    labels = re.findall(r"^(act #\w+) is .*v[12].py:act$", done.stderr, re.MULTILINE)
-    assert len(set(labels)) == 2 and all(label in done.stdout for label in labels)
+    labels = re.findall(r"(act #\w+) is \S*v[12].py:act", " ".join(done.stdout.split()))
+    assert len(set(labels)) == 2
 
 
 @pytest.mark.slow
@@ -108,8 +104,6 @@ def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_
     assert quiet["matched"] == {"input_scale": 1, "output_scale": 4, **level} and 0 < quiet["p"] <= 1
     assert loud["matched"]["runs"] == silu["matched"]["runs"] != silu["runs"]
     assert loud["matched"]["input_scale"] == pytest.approx(silu["matched"]["input_scale"] / 2, rel=1e-3)
-    text = command(*words, "--markdown").stdout
-    assert "| same as baseline | a rescaled gelu: multiply it by 4 |" in text
     monkeypatch.setattr("actbench.study.record.write_report", write_report)
     assert "quiet_gelu is a rescaled gelu, so there is nothing new to test" in command(*words).stdout
     (folder,) = Path("runs").glob("try-*")
@@ -140,48 +134,7 @@ def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
     matched_relu = fmean(Run(Path("runs", name)).summary["validation_loss"] for name in relu["matched"]["runs"])
     assert relu["matched"]["difference"] == pytest.approx(matched_relu - matched_silu, abs=1e-9)
     text = command(*shlex.split(report["command"])[1:], "--markdown").stdout
-    assert "a rescaled silu: use 0.25 f(0.5x)" in text
-
-
-@pytest.mark.slow
-def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_size(tiny_recipe):
-    recipe = tiny_recipe("gpt", budget={"steps": 1}, model={"ffn_width": "fixed"})
-    request = Trial(("swiglu",), ("silu",), recipe=recipe, seeds=2)
-    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
-    for node in graph.nodes:
-        perform(*graph.next_tasks(node, retry=False), graph.runs)
-    silu, swiglu = trial_results(request, graph)
-    matched_loss = fmean(summary["validation_loss"] for summary in swiglu.matched.summaries)
-    assert swiglu.to_written_baseline.mean == pytest.approx(matched_loss - silu.loss.mean, abs=1e-12)
-    assert fmean(swiglu.matched_by_seed.values()) == swiglu.at_matched_scale.mean != swiglu.to_written_baseline.mean
-    assert swiglu.parameters_ratio > 1.01 and swiglu.standing == "other size"
-
-
-@pytest.mark.slow
-def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe):
-    request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
-    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
-    for node in graph.nodes:
-        if node.activation == "gelu" or node.plan.recipe.model.activation.matched_scale:
-            perform(*graph.next_tasks(node, retry=False), graph.runs)
-    _, silu = trial_results(request, graph)
-    assert (silu.as_written, silu.at_matched_scale.pairs, silu.label) == (None, 2, "silu (matched scale)")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("failing", "label", "standing"),
-    [(0, "gelu", "failed runs"), (1, "silu", "too few pairs"), (4, "silu (matched scale)", "failed runs")],
-)
-def test_a_diverged_run_is_counted_against_the_forms_that_rest_on_it(tiny_recipe, failing, label, standing):
-    request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
-    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
-    with claim(graph.nodes[failing].run.folder) as writer:
-        writer.fail("no longer finite", diverged=True)
-    run_study(graph, Here(graph.runs))
-    _, silu = trial_results(request, graph)
-    assert silu.failures == (Failures(label, 1, 2, diverged=True, only_as_written=label == "silu"),)
-    assert silu.standing == standing
+    assert "silu is a rescaled silu, so there is nothing new" in text
 
 
 @pytest.mark.slow
@@ -192,20 +145,7 @@ def test_runs_from_two_devices_are_not_paired(tiny_recipe, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(Hardware, "facts", lambda self: {**facts(self), "device": "mps"})
         try_activations("gelu(approximate='tanh')", **options)
-    _, file = plan_trial(Trial(("raf",), recipe=recipe, seeds=2), Machine(Path("runs"), None))
-    assert "--set hardware.device=cpu" in refusal(check_device, open_study(file, Path("runs")))
-    summary = try_activations("raf", **options)
-    assert "difference" not in summary.results[1].facts() and "differ in hardware.device" in summary.advice[0]
-
-
-@pytest.mark.slow
-def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):
-    request = Trial(("gelu(approximate='tanh')",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
-    graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"))
-    for node in graph.nodes:
-        if node.plan.recipe.model.activation.options:
-            perform(*graph.next_tasks(node, retry=False), graph.runs)
-    assert [result.written_verdict for result in trial_results(request, graph)] == ["no pair"]
+    assert "--set hardware.device=cpu" in refusal(try_activations, "raf", **options)
 
 
 @pytest.mark.slow
@@ -215,34 +155,15 @@ def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_setting
     recipe = tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 1}, optimizer={"lr": 1e-4})
     words = ["try", "gelu(approximate='tanh')", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--thorough"]
     done = command(*words, "--json")
-    assert done.stderr.index("this takes about") < done.stderr.index("[1/")
+    assert done.stderr.index("will take about") < done.stderr.index("[1/")
     report = json.loads(done.stdout)
     runs = [Run(Path("runs", row["runs"][0])) for row in report["results"][1::2]]
     settings = [(run.summary["steps"], run.recipe.model.d_model, run.recipe.optimizer.kind) for run in runs]
-    assert settings == [(1, 32, "adamw"), (4, 32, "adamw"), (1, 32, "muon"), (1, 64, "adamw")]
+    assert settings == [(1, 32, "adamw"), (4, 32, "adamw"), (1, 64, "adamw"), (1, 32, "muon")]
     assert {row["lr"] for row in report["results"]} == {4e-4}, "the grid ended at 2e-4, and was extended"
-    assert report["trends"] == {"gelu (approximate=tanh)": None} and "--thorough" in report["command"]
+    assert "is at the edge of its grid" in report["advice"][0] and "--thorough" in report["command"]
     again = command(*words)
-    assert "jobs remaining: 0" in again.stderr and "this takes about 0 s" in again.stderr
-    assert again.stdout.count("Δ unscaled  ") == 1 and "with Muon" in again.stdout
-    figure = Path(re.search("^Figure: (.*)", again.stdout, re.MULTILINE)[1])
-    assert figure.read_text().count('<g id="ytick_') == 4
-
-
-@pytest.mark.slow
-def test_several_passes_over_the_text_are_announced(tiny_recipe, monkeypatch):
-    monkeypatch.setattr("actbench.study.run.run_tasks", lambda *arguments: None)
-    for steps, is_warned in {10: False, 1000: True}.items():
-        done = command("try", "relu", "--against", "gelu", "--recipe", tiny_recipe("gpt"), "--steps", steps)
-        assert ("epochs, so its corpus repeats" in done.stderr) == is_warned
-
-
-def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_path):
-    runs = [fake_runs.pretrain(tmp_path, options={"approximate": "tanh"}), fake_runs.pretrain(tmp_path, "relu")]
-    assert [each.is_baseline for each in compare_runs(runs, "gelu").pretraining] == [True, False]
-    runs.append(fake_runs.pretrain(tmp_path, "gelu", finished=False))
-    assert [each.partner for each in compare_runs(runs, "gelu").pretraining] == [None, None]
-    assert "no finished run with gelu" in refusal(speedups, runs, "gelu")
+    assert "jobs remaining: 0" in again.stderr and "will take" not in again.stderr
 
 
 @pytest.mark.slow
@@ -276,18 +197,11 @@ def test_the_baseline_keeps_its_options_and_others_may_share_a_name():
 
 
 def test_a_short_trial_is_not_compiled_begins_at_the_recipes_seed_and_widens_experts(monkeypatch):
-    monkeypatch.setattr(timing, "_train_briefly", lambda request, *_: [(request.recipes[0], 0.01)])
+    monkeypatch.setattr(timing, "seconds_of_step", lambda *_: 0.01)
     request = Trial(("relu",), recipe=Path("polycom/moe-nano"), changes=("seed=10",), minutes=10, seeds=2, sizes=2)
     recipes = [job.recipe for job in plan(request)[1].jobs]
     assert {(recipe.seed, recipe.hardware.compile) for recipe in recipes} == {(10, "never"), (11, "never")}
     assert recipes[-1].model.moe.d_expert == 2 * recipes[0].model.moe.d_expert
-
-
-def test_the_minutes_decide_how_long_each_run_trains():
-    timed = [(load_recipe(Path("nano/gpt")), seconds) for seconds in (0.05, 0.15)]
-    # 90 % of 540 s leave each of 12 runs 40.5 s: 3 to start, 6.4 to validate, and 31.1 for steps of 0.1 s.
-    assert [steps_that_fit(timed, seeds=6, jobs=jobs, minutes=10, spent_s=40) for jobs in (1, 2)] == [310, 710]
-    assert "--minutes 7" in refusal(steps_that_fit, timed, seeds=6, jobs=1, minutes=3, spent_s=40)
 
 
 @pytest.mark.slow
@@ -298,7 +212,7 @@ def test_the_machine_is_timed_once_and_more_seeds_keep_the_runs(tiny_recipe, mon
     assert [path.name for path in Path("runs").iterdir()] == [request.name], "the timed runs are gone"
     assert {job.recipe.budget.steps for job in study.jobs} == {fitted.steps}
     assert f"--steps {fitted.steps}" in fitted.command and "--minutes" not in fitted.command
-    monkeypatch.delattr(timing, "_train_briefly")
+    monkeypatch.delattr(timing, "seconds_of_step")
     assert plan(request) == (fitted, study)
     assert [job for job in plan(replace(fitted, seeds=7))[1].jobs if job.recipe.seed < 6] == study.jobs
 
@@ -333,26 +247,28 @@ def test_a_function_object_is_refused_with_what_to_write():
 
 
 @pytest.mark.slow
-def test_the_minutes_include_the_baselines_shorter_runs(tiny_recipe, monkeypatch):
-    monkeypatch.setattr(timing, "_train_briefly", lambda request, *_: [(request.recipes[0], 0.01)] * 2)
-    request = Trial(("relu",), minutes=10)
-    with_shorter_runs = plan(request)[0].steps
-    monkeypatch.setattr(Trial, "has_exchange_rate", False)
-    assert with_shorter_runs < 0.75 * plan(replace(request, activations=("silu",)))[0].steps
+def test_the_minutes_decide_how_long_each_run_trains(monkeypatch):
+    monkeypatch.setattr(timing, "seconds_of_step", lambda *_: 0.1)
+    monkeypatch.setattr(timing, "time", Mock(perf_counter=lambda: 0))
+    request = Trial(("raf",), recipe=Path("nano/gpt"), minutes=10, seeds=5)
 
+    def steps(trial, jobs=1):
+        return timing.fitted_to_minutes(trial, Machine(Path("runs"), options={"jobs": str(jobs)})).steps
 
-BIASED = """from torch import nn
-
-class Biased(nn.Sequential):
-    def __init__(self, dim, d_ff):
-        super().__init__(nn.Linear(dim, d_ff), nn.GELU(), nn.Linear(d_ff, dim))
-"""
+    # 90% of 580 s leave each of 10 runs 52.2 s: 3 to start, 6.9 to validate, and 42.3 for steps of 0.1 s.
+    assert [steps(request), steps(request, jobs=2)] == [420, 940]
+    assert steps(replace(request, seeds=6)) < 0.75 * 420, "the baseline's shorter runs count too"
+    assert "--minutes 5" in refusal(steps, replace(request, minutes=3))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("layout", "is_extra"), [("llama", True), ("gpt2", False)])
-def test_a_blocks_biases_count_where_the_baseline_has_none(tiny_recipe, write, layout, is_extra):
-    write(BIASED, "biased.py")
-    recipe = tiny_recipe("gpt", budget={"steps": 1}, model={"layout": layout})
-    summary = try_activations("biased.py:Biased", against="gelu", block=True, recipe=recipe, seeds=2)
-    assert [result.has_extra_biases for result in summary.results] == [False, is_extra]
+@pytest.mark.parametrize(("name", "is_matched"), [("gelu", False), ("silu", False), ("silu", True)])
+def test_a_diverged_run_rules_out_the_rows_that_rest_on_it(tiny_recipe, monkeypatch, name, is_matched):
+    def loss(self, **_):
+        activation, seed = self.recipe.model.activation, self.recipe.seed
+        return math.nan if (activation.name, bool(activation.matched_scale), seed) == (name, is_matched, 0) else 3.0
+
+    monkeypatch.setattr(Pretraining, "_validation_loss", loss)
+    _, silu = try_activations("silu", against="gelu", recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2).results
+    assert (silu.as_written.verdict == "runs failed") == (not is_matched)
+    assert (silu.standing == "runs failed") == (name == "gelu" or is_matched)

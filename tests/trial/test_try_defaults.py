@@ -11,9 +11,9 @@ from actbench import try_activations
 from actbench.config.optimizer import OptimizerSection
 from actbench.config.shipped import FOLDER
 from actbench.study import load_study
+from actbench.trial.machine import Machine
 from actbench.trial.run import plan_trial
 from actbench.trial.settings import LONG_RECIPES, SHORT_RECIPES
-from actbench.trial.timing import Machine
 from support.commands import command
 from support.faults import refusal
 
@@ -32,7 +32,6 @@ def asked(monkeypatch, tmp_path):
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("actbench.trial.run.plan_trial", stop)
-    monkeypatch.setattr("actbench.trial.run._climb", stop)
     return trial_of
 
 
@@ -78,7 +77,7 @@ def test_the_printed_command_names_its_recipe_and_steps_set_the_validations(aske
 
 @pytest.mark.slow
 def test_a_thorough_trial_trains_between_the_rates_of_its_grid(asked):
-    _, file = plan_trial(asked("--thorough", "--against", "gelu", "--seeds", 2), Machine(Path("runs"), None))
+    _, file = plan_trial(asked("--thorough", "--against", "gelu", "--seeds", 2), Machine(Path("runs")))
     assert {job.interpolate_grid for job in load_study(file).jobs} == {True}
 
 

@@ -99,6 +99,25 @@ def test_runs_in_other_precisions_are_compared_only_on_request():
     assert len(read(table.format("fp32"), by="activation,trainer.precision")) == 2
 
 
+@pytest.mark.parametrize("scores", [("71.5", "74"), ("71", "64"), ("71,5 %", "74 %")])
+def test_precision_in_percent_is_a_score_and_in_bits_a_number_format(scores):
+    table = 'activation,precision,val_loss\nsilu,"{}",2.75\nother,"{}",2.25\n'
+    assert len(read(table.format(*scores))) == 2
+    assert "differ in precision" in refusal(read, table.format(16, 32))
+
+
+@pytest.mark.parametrize("column", ["dataset", "data.dataset_name"])
+def test_each_dataset_is_compared_separately(column):
+    rows = [f"activation,{column},seed,val_loss"]
+    for dataset, loss in {"wiki": 4.0, "math": 1.0}.items():
+        for seed in range(3):
+            rows += [f"gelu,{dataset},{seed},{loss}", f"other,{dataset},{seed},{loss + 0.05 + seed / 1000}"]
+    Path("runs.csv").write_text("\n".join(rows))
+    results = json.loads(command("verdict", "runs.csv", "--json").stdout)["results"]
+    differences = {row["model"]: row["difference"] for row in results if row["activation"] == "other"}
+    assert differences == pytest.approx({"wiki": 0.051, "math": 0.051})
+
+
 def test_a_runs_task_tokens_and_parameters_are_read():
     Path("runs.csv").write_text('variant,task,tokens,model.n_params,val_loss\nsilu,rte,"2,000",500,2.5\nb,rte,1M,,2\n')
     _, runs = read_table(Path("runs.csv"), ["val_loss"], None, None)

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from scipy import stats
 
-from actbench.report.provenance import runs_table
-from actbench.trial.results.result import ResultFacts
+from actbench.analysis.results import compare_runs
+from actbench.report.tables.runs import runs_table
 from actbench.verdict.logs import read_folders
 from support import fake_runs
 from support.commands import command
@@ -280,11 +280,11 @@ def test_made_up_names_are_no_variants():
 
 def test_a_reports_table_of_runs_is_read(tmp_path):
     runs = [fake_runs.pretrain(tmp_path / "runs", name, seed=seed) for name in ("raf", "gelu") for seed in range(3)]
-    table = runs_table(runs, "gelu")
+    table = runs_table(compare_runs(runs, "gelu"))
     Path("runs.csv").write_text(table.to_csv())
     _, row = verdict("runs.csv")
-    assert (row["activation"], row["pairs"]) == ("raf", 3)
-    assert row["values"] == [each.values["result"] for each in table.rows[:3]]
+    assert (row["model"], row["activation"], row["pairs"]) == (runs[0].recipe.name, "raf", 3)
+    assert row["values"] == [each.values["result"] for each in table.rows[3:]]
 
 
 @pytest.mark.parametrize(
@@ -318,12 +318,6 @@ def test_two_spellings_of_the_metric_complete_each_other_and_may_not_disagree():
     assert "results.csv:6: two columns mean val_loss" in command("verdict", *TABLE, check=2).stderr
 
 
-def test_the_keys_are_those_of_try():
-    write_examples(HERE)
-    added = verdict()[1].keys() - ResultFacts.__annotations__.keys()
-    assert added == {"test", "time_ratio", "values", "steps", "lines"}
-
-
 def test_the_manual_shows_the_real_output():
     write_examples(HERE)
     shown = re.search("```text\n(.*?)```", (ROOT / "docs/verdict.md").read_text(), re.DOTALL)[1]
@@ -335,7 +329,7 @@ def test_a_verdict_and_its_figure_need_no_torch():
     write_examples(HERE)
     code = "import sys; from actbench.cli.main import app; app(standalone_mode=False); sys.exit('torch' in sys.modules)"
     subprocess.run([sys.executable, "-c", code, "verdict", *FOLDERS, "-o", "verdict.svg"], check=True)
-    assert "−0.00210" in Path("verdict.svg").read_text()
+    assert "−0.002<" in Path("verdict.svg").read_text()
 
 
 @pytest.mark.slow
@@ -367,3 +361,13 @@ def test_a_log_that_is_cut_off_by_a_traceback_has_crashed():
     for ending, expected in (("", "better"), (traceback, "runs failed")):
         Path("logs/mine/seed3.txt").write_text(cut_off + ending)
         assert json.loads(command("verdict", *FOLDERS, "--json").stdout)["results"][-1]["verdict"] == expected
+
+
+@pytest.mark.parametrize(("label", "expected"), [("epoch", "no verdict"), ("step", "better")])
+def test_a_loss_that_rises_after_the_first_epoch_gets_no_verdict(label, expected):
+    write_examples(HERE, "", head=f"{label} 1 val_loss 4.0\n{label} 2 val_loss 3.1\n")
+    for variant, losses in LOSSES.items():
+        for seed, loss in enumerate(losses):
+            path = Path(f"logs/{variant}/seed{seed}.txt")
+            path.write_text(f"{path.read_text()}{label} 3 val_loss {loss}\n")
+    assert verdict()[1]["verdict"] == expected

@@ -3,13 +3,13 @@
 A variant is the runs of one activation, one per seed. A "slot" is the name of an activation site, such as "layers.0".
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from actbench.analysis.cohorts import cohorts, grouped, named_variants
+from actbench.analysis.cohorts import grouped
 from actbench.analysis.curves import Array, logged_coefficients, recorded_slots
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.activations import CHANNELS, panel_title
@@ -38,14 +38,14 @@ class Trajectory(NamedTuple):
     extremes: tuple[list[float], list[float]] | None = None
 
 
-def trajectories(runs: Sequence[Run]) -> list[Trajectory]:
-    """Returns the trajectories of the runs' coefficients, ordered by variant, seed and layer.
+def trajectories(variants: Mapping[str, Iterable[Run]]) -> list[Trajectory]:
+    """Returns the trajectories of the coefficients, ordered by variant, seed and layer. `variants` is keyed by name.
 
     Raises BadInput if a run logged no coefficients, or different coefficients at different steps.
     """
     paths: list[Trajectory] = []
-    for name, variant in named_variants(cohorts(runs)).items():
-        for run in variant.runs.values():
+    for name, runs in variants.items():
+        for run in runs:
             try:
                 paths += _trajectories_of(name, run)
             except (KeyError, TypeError, ValueError) as error:

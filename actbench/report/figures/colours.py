@@ -16,6 +16,7 @@ from actbench.report.spelling import SPELLINGS
 
 if TYPE_CHECKING:
     from actbench.analysis.cohorts import Variant
+    from actbench.analysis.results import Results
 
 # After Okabe & Ito (2008) and the muted scheme of Tol (2021), each with a contrast of at least 3:1 on white (WCAG 2.2).
 KNOWN_COLOURS = {
@@ -72,6 +73,11 @@ def _spare_colour(name: str, taken: Iterable[str]) -> str:
 def variant_colours(variants: Iterable[tuple[str, Variant]]) -> dict[str, str]:
     """A colour for each (name, variant)."""
     return colours((name, variant.first.activation) for name, variant in variants)
+
+
+def activation_colours(results: Results) -> dict[str, str]:
+    """A colour for each activation that has a run."""
+    return colours((each.activation, each.run.activation) for each in results.observations if each.run)
 
 
 def shades(colour: str, count: int) -> list[str]:

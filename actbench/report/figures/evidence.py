@@ -7,7 +7,9 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
-from actbench.analysis.comparisons import Comparison
+from actbench.analysis.cohorts import size_with_gelu
+from actbench.analysis.results import run_of
+from actbench.analysis.rows import Comparison
 from actbench.report.evidence import ClaimEvidence
 from actbench.report.figures.drawing import PAGE, save, style
 from actbench.report.numbers import count
@@ -80,9 +82,8 @@ def _draw_ours(axes: Axes, claim: ClaimEvidence) -> None:
 
 
 def _draw_yours(axes: Axes, comparison: Comparison) -> None:
-    difference = comparison.difference
-    x = comparison.cohort.parameters / NUDGE**2  # to the left of our own dot for that model
-    assert difference is not None and difference.mean is not None
-    if difference.interval:
-        axes.vlines(x, *difference.interval, color=ORANGE, linewidth=1.4)
-    axes.plot(x, difference.mean, "*", color=ORANGE, markersize=12, zorder=4)
+    x = size_with_gelu(run_of(comparison.observations)) / NUDGE**2  # to the left of our own dot for that model
+    assert comparison.mean is not None
+    if comparison.interval:
+        axes.vlines(x, *comparison.interval, color=ORANGE, linewidth=1.4)
+    axes.plot(x, comparison.mean, "*", color=ORANGE, markersize=12, zorder=4)

@@ -9,14 +9,13 @@ from typing import NamedTuple
 from pylatexenc.latexencode import unicode_to_latex
 
 from actbench.errors import strip_control_chars
-from actbench.report.numbers import NOTHING, Bold
+from actbench.report.numbers import Bold
 from actbench.report.spelling import spelled
 from actbench.report.tables.layout import Cells, Panel, Row, headed_once, panels
 
 # At 8 pt: characters per line on a page (4.8 inches) and in a column (3.25 inches), and lines per short page.
 PAGE_WIDTH, COLUMN_WIDTH, PAGE_LINES = 86, 54, 46
 TEXT_WIDTH = 110  # 6 inches, for tables with many columns of text, which would wrap too often at PAGE_WIDTH
-MAX_GROUPED = 11  # the maximum number of columns side by side in a `grouped_table`
 # The special characters that our own tables use. pylatexenc converts all others.
 ESCAPES = {
     "\\": r"\textbackslash{}",
@@ -40,6 +39,7 @@ ESCAPES = {
 }
 NEEDS_T1 = re.compile(r"\\(guil\w+|quote\w+base|k|DH|TH|DJ|NG|dh|th|dj|ng)\b")  # LaTeX's default encoding lacks these
 DOES_NOT_COMPILE = "ɛΐϒ♭♮♯⊏⊐⟿"  # pylatexenc's LaTeX for these characters fails
+BOLD = "\ue000"  # a private-use character, which marks a bold cell while the table is laid out as plain text
 PACKAGES = r"% \usepackage{booktabs,graphicx}"
 # The widths above are estimates, so a tabular that is still too wide is scaled down. Scaling needs graphicx. In a
 # document without it, the tabular keeps its size.
@@ -58,48 +58,12 @@ def latex_table(
     name: str, title: str, headers: Cells, rows: Iterable[Cells], numeric: Sequence[bool], notes: Sequence[str]
 ) -> str:
     """Returns a float with the label tab:`name`. A table too long for a page continues in further floats."""
-    spelled_rows = [list(map(spelled, cells)) for cells in rows]
+    spelled_rows = [[spelled(cell) + BOLD * isinstance(cell, Bold) for cell in cells] for cells in rows]
     width = PAGE_WIDTH if any(numeric) or len(headers) <= 3 else TEXT_WIDTH
     layout = panels(list(map(spelled, headers)), spelled_rows, width, numeric)
     is_wide = any(panel.width > COLUMN_WIDTH for panel in layout)
     blocks = [_tabular(panel, page) for panel in layout for page in _rows_by_page(panel)]
     return _with_caption(name, title, blocks, notes, is_wide=is_wide)
-
-
-def grouped_table(
-    name: str,
-    title: str,
-    groups: Sequence[tuple[str, int]],
-    headers: Cells,
-    rows: Sequence[Cells],
-    notes: Sequence[str],
-) -> str:
-    """Like `latex_table`, but for grouped columns.
-
-    `groups` gives each group's heading and number of columns. The first group is the column of row labels.
-    """
-    _, *others = groups
-    side_by_side: list[list[tuple[str, range]]] = []
-    start = 1
-    for heading, size in others:
-        if not side_by_side or sum(len(columns) for _, columns in side_by_side[-1]) + size > MAX_GROUPED:
-            side_by_side.append([])
-        side_by_side[-1].append((heading, range(start, start + size)))
-        start += size
-    blocks = []
-    for of_block in side_by_side:
-        spans, rules, shown = [""], "", [0]
-        for heading, columns in of_block:
-            spans.append(rf"\multicolumn{{{len(columns)}}}{{c}}{{{latex(heading)}}}")
-            rules += rf"\cmidrule(l){{{len(shown) + 1}-{len(shown) + len(columns)}}}"
-            shown += columns
-        filled = [cells for cells in rows if any(cells[i] != NOTHING for i in shown[1:])]
-        lines = [_line([cells[i] if i else spelled(cells[i]) for i in shown]) for cells in (headers, *filled)]
-        for first in range(1, len(lines), PAGE_LINES):
-            page = lines[first : first + PAGE_LINES]
-            head = [" & ".join(spans) + r" \\", rules, lines[0]]
-            blocks.append(Block(_ruled("l" + "r" * (len(shown) - 1), head, page), len(page) + 4))
-    return _with_caption(name, title, blocks, notes, is_wide=True)
 
 
 def _with_caption(name: str, title: str, blocks: list[Block], notes: Sequence[str], *, is_wide: bool) -> str:
@@ -124,8 +88,7 @@ def latex(text: str) -> str:
     """Escapes text for LaTeX and puts it on one line."""
     text = unicodedata.normalize("NFC", strip_control_chars(" ".join(text.split())))
     text = re.sub(r'(?<![^\s(\[])"', "``", text)  # an opening quotation mark
-    escaped = "-{}-".join("".join(map(_escaped, part)) for part in text.split("--"))  # LaTeX would turn -- into a dash
-    return re.sub(r"(?<![\w-])d\\_z(?![\w\\])", "$d_z$", escaped)  # the effect size
+    return "-{}-".join("".join(map(_escaped, part)) for part in text.split("--"))  # LaTeX would turn -- into a dash
 
 
 def _escaped(character: str) -> str:
@@ -196,7 +159,7 @@ def _line(cells: Cells) -> str:
 
 
 def _cell(text: str) -> str:
-    if isinstance(text, Bold):
-        return rf"\textbf{{{latex(text)}}}"
+    if text.endswith(BOLD):
+        return rf"\textbf{{{latex(text.removesuffix(BOLD))}}}"
     # LaTeX would read a bracket or star at the start of a row as an option of the preceding \\.
     return "{" + latex(text) + "}" if text.startswith(("[", "*")) else latex(text)

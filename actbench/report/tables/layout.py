@@ -158,7 +158,7 @@ def _count_names(columns: Sequence[_Column]) -> int:
 def _count_lifted(names: Sequence[_Column], others: Sequence[_Column], width: int) -> int:
     """Returns how many of the `names` columns move into a heading above the rows.
 
-    None move if the table fits. Otherwise, columns move from the left until the remaining ones are narrow.
+    None move if the table fits. Otherwise, columns move from the left until it fits, or the rest are narrow.
     """
     widths = [column.widest for column in names]
     if _total([*widths, *(column.narrow for column in others)]) <= width:
@@ -169,7 +169,8 @@ def _count_lifted(names: Sequence[_Column], others: Sequence[_Column], width: in
     longest_word = max(column.narrowest for column in others)
     room = min(width // 4, width - len(INDENT + GAP) - longest_word)
     for count in range(len(names)):
-        if _total(widths[count:]) <= room:
+        fits = len(INDENT) + _total([*widths[count:], *(column.narrow for column in others)]) <= width
+        if fits or _total(widths[count:]) <= room:
             return count
     return len(names)
 

@@ -2,19 +2,21 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from actbench.analysis.cohorts import Cohort, grouped
-from actbench.analysis.comparisons import ComparisonSet
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.observe import epochs_of
+from actbench.analysis.results import Results
+from actbench.analysis.rows import Setup
 from actbench.config.corpus import Corpus
 from actbench.config.schema import GptSection, Recipe
 from actbench.config.section import Section
 from actbench.report.declared import declared_by
-from actbench.report.findings import corpus_in_words
-from actbench.report.numbers import NOTHING, count, join, millions, value_range
-from actbench.report.short_runs import tokens_per_parameter
-from actbench.report.tables.table import Column, Row, Table, text
+from actbench.report.numbers import LOSS, NOTHING, count, fixed, join, millions, value_range
+from actbench.report.quantities import tokens_per_parameter
+from actbench.report.tables.table import Column, Row, Table, number, text, value_at
 from actbench.store import Run
 
 Settings = dict[str, object]  # keyed by display name, which is also the CSV column; None if not applicable
@@ -60,47 +62,61 @@ class Default(str):
     """A default value. Its row is shown only if some other run has a different value."""
 
 
-def setup_tables(comparison_set: ComparisonSet) -> list[Table]:
+def setup_tables(results: Results) -> list[Table]:
     """Returns the hyperparameter tables of pre-training and of fine-tuning. Either may have no rows."""
-    models = [cohort for cohort in comparison_set.cohorts if cohort.measure == "pretrain" or cohort.from_checkpoint]
-    tuned = [cohort for cohort in comparison_set.cohorts if cohort.measure == "finetune"]
+    tuned = [setup for setup in results.sides if setup.kind == "finetune" and not setup.tasks]
+    checkpoints = [setup for setup in tuned if results.first_run(setup).recipe.corpus.source == "checkpoint"]
+    models = [*results.models, *checkpoints]
     return [
-        _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining, comparison_set),
-        replace(
-            _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning, comparison_set),
-            detail=True,
-        ),
+        _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining, results),
+        _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning, results),
     ]
 
 
-def _table(
-    name: str, title: str, cohorts: Sequence[Cohort], read: Callable[[Run], Settings], comparison_set: ComparisonSet
-) -> Table:
+def tuning_table(results: Results) -> Table:
+    """Returns a row for each tuning run: the values of the tuned recipe keys, and its loss."""
+    keys = [key for key in results.chosen if "." in key]  # fine-tuning settings have no dot
+    rows = []
+    for model in results.models:
+        for label, grid in results.grids_of(model).items():
+            for run in grid:
+                point = {key: value_at(run.info["recipe"], key) for key in keys}
+                loss = run.summary["validation_loss"] if run.is_finished else None
+                rows.append(
+                    {"model": model.model, "activation": label, **point, "validation_loss": loss, "runs": [run.id]}
+                )
+    columns = [text("model"), text("activation"), *(number(key, itemgetter(key)) for key in keys)]
+    columns.append(number("validation loss", "validation_loss", fixed(LOSS.digits)))
+    return Table.of(
+        "tried", "The tuning runs, on a separate seed; a dash marks a diverged run", columns, rows, detail=True
+    )
+
+
+def _table(name: str, title: str, setups: Sequence[Setup], read: Callable[[Run], Settings], results: Results) -> Table:
     """A row for each setting and a column for each model. CSV and JSON have a row for each model and activation."""
     cells: dict[str, dict[str, str]] = {}  # by setting and model
     exported: list[Row] = []
     non_default: set[str] = set()  # the settings that have a row
-    by_model = grouped(cohorts, lambda cohort: cohort.name)
+    by_model = grouped(setups, lambda setup: setup.model)
     for model, of_model in by_model.items():
         labelled: list[tuple[str, Settings]] = []
-        for cohort in of_model:
-            baseline = cohort.find_variant(comparison_set.baseline_of(cohort))
-            for variant in sorted(cohort.variants, key=lambda each: each is not baseline):  # the baseline comes first
-                seeds = sorted({run.info.get("finetune_seed", run.seed) for run in variant.runs.values()})
-                settings = {run.id: read(run) | {"seeds": _seeds(seeds)} for run in variant.runs.values()}
-                labelled += [(variant.label, each) for each in settings.values()]
-                exported += _exported_rows(model, variant.label, settings)
+        for setup in of_model:
+            for label, of_label in results.finished_runs(setup).items():
+                seeds = sorted({run.info.get("finetune_seed", run.seed) for run in of_label})
+                settings = {run.id: read(run) | {"seeds": _seeds(seeds)} for run in of_label}
+                labelled += [(label, each) for each in settings.values()]
+                exported += _exported_rows(model, label, settings)
         for setting in dict.fromkeys(setting for _, settings in labelled for setting in settings):
             if any(not isinstance(each.get(setting), Default) for _, each in labelled if setting in each):
                 non_default.add(setting)
             cells.setdefault(setting, {})[model] = _cell([(label, each.get(setting)) for label, each in labelled])
-    runs = [run.id for cohort in cohorts for run in cohort.runs]
+    runs = [run for row in exported for run in row.runs]
     rows = []
     for setting, of_setting in cells.items():
         if setting in non_default and any(of_setting.values()):
             rows.append({"setting": setting, "_cells": of_setting, "runs": runs})
     columns = [text("setting"), *map(_model_column, by_model)]
-    return replace(Table.of(name, title, columns, rows), exported=tuple(exported))
+    return replace(Table.of(name, title, columns, rows, detail=True), exported=tuple(exported))
 
 
 def _seeds(seeds: Sequence[int]) -> str:
@@ -153,7 +169,7 @@ def _pretraining(run: Run) -> Settings:
     run = run.pretraining
     if run.recipe.corpus.source == "checkpoint":  # how it was trained is not recorded
         return _model(run) | {"checkpoint": run.info.get("origin", {}).get("from")}
-    recipe, length = run.recipe, tokens_per_parameter(run)
+    recipe, length, epochs = run.recipe, tokens_per_parameter(run), epochs_of(run)
     return {
         **_model(run),
         **_other_settings(recipe.batch),
@@ -169,6 +185,7 @@ def _pretraining(run: Run) -> Settings:
         "steps": run.summary["steps"],
         "tokens": run.summary["tokens"],
         "tokens per parameter": length and float(f"{length:.2g}"),
+        "epochs": epochs and float(f"{epochs:.3g}"),
         "precision": run.info["hardware"]["precision"],
     }
 
@@ -252,6 +269,22 @@ def coefficient_settings(run: Run) -> Settings:
         "learning rate of coefficients": "frozen" if settings.frozen else lr,
         "schedule of coefficients": run.recipe.schedule.kind if settings.schedule == "same" else "constant",
     }
+
+
+def corpus_in_words(corpus: Corpus) -> str:
+    """Describes a corpus for use in a sentence, as in "the data set wikitext"."""
+    if corpus.source == "builtin":
+        return "the built-in corpus"
+    if corpus.source == "hub":
+        return f"the data set {corpus.dataset}"
+    if corpus.source == "recall":
+        return f"data generated for associative recall, with {corpus.pairs} pairs in each example"
+    if corpus.source == "mixture":
+        total = sum(part.weight for part in corpus.parts)
+        parts = [f"{100 * part.weight / total:.3g}% {corpus_in_words(part)}" for part in corpus.parts]
+        return f"a mixture: {join(parts)}"
+    assert corpus.source == "files", "a checkpoint is not pre-trained here"
+    return f"the corpus in {join(corpus.files)}"
 
 
 def _corpus(corpus: Corpus) -> str:

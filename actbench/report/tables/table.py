@@ -7,14 +7,13 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
-from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
 from actbench.errors import BadInput, Problem, strip_control_chars, unknown_name_hint
 from actbench.files import csv_cell
 from actbench.report.numbers import NOTHING, Bold, with_equal_digits, with_interval
-from actbench.report.tables.latex import grouped_table, latex_table
+from actbench.report.tables.latex import latex_table
 from actbench.report.tables.layout import aligned, bullets, wrapped
 from actbench.store.index import flat
 
@@ -35,20 +34,13 @@ def value_at(row: Mapping[str, Any], key: Key) -> Any:
 class Column:
     """A table column. `key` selects its value in a row and defaults to `title`, and `show` formats the value.
 
-    A value of None is shown as a dash. `numeric` columns are right-aligned. Adjacent columns with the same `group` get
-    that as a common heading.
+    A value of None is shown as a dash. `numeric` columns are right-aligned.
     """
 
     title: str
     numeric: bool
     key: Key
     show: Callable[[Any], str]
-    group: str = ""
-
-    @property
-    def full_title(self) -> str:
-        """The title prefixed with the group, for formats that have no separate line of group headings."""
-        return f"{self.group}: {self.title}" if self.group else self.title
 
     def cell(self, row: Mapping[str, Any]) -> str:
         """The row's value as text."""
@@ -102,8 +94,6 @@ class Table:
     name: str
     detail: bool
     exported: tuple[Row, ...] = ()  # the rows for CSV and JSON, if they differ from the displayed rows
-    followed_by: Table | None = None  # another table that `to_text` appends
-    notes_first: bool = False  # `to_text` puts the notes first, so that the rows stay on the screen
 
     @classmethod
     def of(
@@ -123,21 +113,12 @@ class Table:
             formatted.append(Row(cells, exported, tuple(row.get("runs", ()))))
         return cls(title, tuple(columns), tuple(formatted), tuple(notes), name, detail)
 
-    @property
-    def groups(self) -> list[tuple[str, int]]:
-        """The common headings, each with its number of columns; empty if the table has none."""
-        spans = [(group, len(list(columns))) for group, columns in groupby(column.group for column in self.columns)]
-        return spans if any(group for group, _ in spans) else []
-
     def to_text(self, width: int = 120) -> str:
         """Returns the table as text for a terminal. Nothing is left out, however small `width` is."""
         numeric = [column.numeric for column in self.columns]
-        lines = aligned(
-            [column.full_title for column in self.columns], (row.cells for row in self.rows), width, numeric
-        )
+        lines = aligned([column.title for column in self.columns], (row.cells for row in self.rows), width, numeric)
         title, notes = wrapped(strip_control_chars(self.title), width), bullets(self.notes, width)
-        text = _paragraphs(title, notes, lines) if self.notes_first else _paragraphs(title, lines, notes)
-        return f"{text}\n{self.followed_by.to_text(width)}" if self.followed_by else text
+        return _paragraphs(title, lines, notes)
 
     def to_json(self) -> TableData:
         """JSON data: each row's unrounded values, with the runs they come from."""
@@ -146,7 +127,7 @@ class Table:
 
     def to_markdown(self) -> str:
         """The table as GitHub's Markdown, notes beneath it."""
-        headers = [markdown(column.full_title) for column in self.columns]
+        headers = [markdown(column.title) for column in self.columns]
         rules = ["---:" if column.numeric else "---" for column in self.columns]
         rows = [headers, rules, *(map(_markdown_cell, row.cells) for row in self.rows)]
         lines = [f"| {' | '.join(cells)} |" for cells in rows]
@@ -155,7 +136,7 @@ class Table:
     def to_html(self) -> str:
         """The table for a notebook, notes beneath it."""
         lines = [f"<table><caption>{escape(self.title)}</caption>"]
-        lines.append(f"<tr>{''.join(f'<th>{escape(column.full_title)}</th>' for column in self.columns)}</tr>")
+        lines.append(f"<tr>{''.join(f'<th>{escape(column.title)}</th>' for column in self.columns)}</tr>")
         for row in self.rows:
             lines.append(f"<tr>{''.join(f'<td>{escape(cell)}</td>' for cell in row.cells)}</tr>")
         notes = "".join(f"<li>{escape(note)}</li>" for note in self.notes)
@@ -164,10 +145,6 @@ class Table:
     def to_latex(self) -> str:
         """A floating table that fits a page. It needs booktabs, and graphicx for a narrow page."""
         headers = [column.title for column in self.columns]
-        if self.groups:
-            return grouped_table(
-                self.name, self.title, self.groups, headers, [row.cells for row in self.rows], self.notes
-            )
         numeric = [column.numeric for column in self.columns]
         columns = map(with_equal_digits, zip(*(row.cells for row in self.rows), strict=True))
         return latex_table(self.name, self.title, headers, zip(*columns, strict=True), numeric, self.notes)

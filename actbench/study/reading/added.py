@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from actbench.analysis.cohorts import TUNE, grouped
-from actbench.analysis.comparisons import PlannedComparison
 from actbench.analysis.labels import MATCHED, activation_label
+from actbench.analysis.plan import PlannedComparison
 from actbench.config import Recipe
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import activation_in_label, activation_spec, as_label, as_recorded, short_name

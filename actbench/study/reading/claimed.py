@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from actbench.analysis.claims import Claim
+from actbench.analysis.plan import Claim
 from actbench.analysis.quantities import BETTER, Quantity
 from actbench.analysis.suites import TEXTS
 from actbench.config import Recipe

@@ -19,7 +19,7 @@ experiments:
         - activation: {name: gelu}
         - activation: {name: raf, degrees: [5, 4], init: gelu}
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
-      seed: [0]                # paper: one pre-training run each. A verdict needs six seeds or more
+      seed: [0]                # paper: one pre-training run each. A verdict needs two seeds or more
     follow_ups:
       - finetune: glue         # BitFit: biases and the classifier
         tasks: &tasks [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]

@@ -21,7 +21,7 @@ experiments:
         - activation: {name: gelu}
         - activation: {name: raf, degrees: [5, 4], init: gelu}
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
-      seed: [0]                # paper: one pre-training run each. A verdict needs six seeds or more
+      seed: [0]                # paper: one pre-training run each. A verdict needs two seeds or more
     follow_ups:
       - finetune: squad
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]  # as on GLUE

@@ -34,7 +34,6 @@ experiments:
       validation.fraction: &held_out [0.15]  # two of the twenty books
     grid:
       optimizer.lr: [3e-3, 6e-3, 1.2e-2]
-    extend_grid: true
 
   - recipe: ../../femto/gpt.yaml
     axes:
@@ -47,4 +46,3 @@ experiments:
       optimizer.kind: [muon]
     grid:
       optimizer.lr: [6e-3, 1.2e-2, 2.4e-2]
-    extend_grid: true

@@ -20,4 +20,3 @@ experiments:
       model.activation.name: [gelu, raf, poly_relu, poly_norm, swiglu, relu2]
     grid:
       optimizer.lr: [3e-3, 6e-3, 1.2e-2]
-    extend_grid: true

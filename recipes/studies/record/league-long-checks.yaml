@@ -30,7 +30,6 @@ experiments:
       hardware.compile: [auto]
     grid:
       optimizer.lr: [3e-3, 6e-3, 1.2e-2]
-    extend_grid: true
 
   - recipe: ../../femto/gpt-long.yaml
     axes:
@@ -40,4 +39,3 @@ experiments:
       optimizer.kind: [muon]
     grid:
       optimizer.lr: [5e-3, 1e-2, 2e-2]
-    extend_grid: true

@@ -24,7 +24,6 @@ experiments:
       model.activation.name: [gelu, raf]
     grid:
       optimizer.lr: [1.5e-3, 3e-3, 6e-3]
-    extend_grid: true
     follow_ups:                # the settings were chosen with GELU alone, on other seeds
       - finetune: glue
         tasks: [sst2]

@@ -16,7 +16,7 @@ about: >-
   fine-tuned on GLUE with 100 examples and on SQuAD 1.1 with 100 and 300 questions. The rational functions are either
   trained or frozen. Both models are also fine-tuned with only their biases trainable, and the RAF model with its biases
   and rational functions. The best epoch is chosen on examples held out from the training set, and the development set
-  is scored once. The paper pre-trains each model once. Here there are six pairs, the fewest that can show a difference,
+  is scored once. The paper pre-trains each model once. Here there are six pairs,
   and three of them are fine-tuned.
 baseline: gelu
 

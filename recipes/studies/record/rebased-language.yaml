@@ -16,4 +16,3 @@ experiments:
       model.attention: [softmax, based, rebased]
     grid:
       optimizer.lr: [3e-3, 6e-3, 1.2e-2]
-    extend_grid: true

@@ -8,7 +8,7 @@ about: >-
   very small BERT is trained with GELU and RAF. A very small GPT is trained with GELU, RAF, PolyReLU, PolyNorm and
   SwiGLU, and a mixture of experts with GELU, PolyNorm and SwiGLU. The BERT uses local-attention init, and the mixture
   of experts has zero-init output projections and a recency bias. Both initialisations are actbench's choices, and not
-  the papers'. Each model has six seeds, the fewest that can show a difference, and none of them was used to choose its
+  the papers'. Each model has six seeds, and none of them was used to choose its
   recipe. One pair of BERTs is then fine-tuned to detect whether the words of a passage are shuffled; that demonstrates
   fine-tuning, and gives no verdict. We already knew the GPT's two results against SwiGLU when we stated them as claims.
   Both keep their verdicts if they are corrected together with that model's other comparisons. The papers' models are

@@ -174,13 +174,11 @@ def test_a_study_of_a_pretrained_checkpoint(bert, study_file):
     path = study({"finetune": "probes", "tasks": ["probe_swap"], "seeds": [0, 1], "settings": settings})
     assert estimate(planned(path))["tokens"] == 0
     partial = carry_out(path, only=["gelu"]).report.read_text()
-    assert "Not started" in partial and "Verdicts are provisional" not in partial
+    assert "The results exclude" in partial
     report = carry_out(path).report.with_name("report.md").read_text()
     assert "is the pretrained checkpoint" in report and "swapped for raf" in report
-    assert "points (2 fine-tuning seeds)" in report and report.count("for this checkpoint only") == 2, "and the figure"
-    assert "probe_swap: raf (outside=linear, range=[-8.0, 8.0]) by layer" in report.replace("\\", ""), (
-        "the import itself has learned nothing"
-    )
+    assert "No verdict on raf" in report
+    assert "figures/learned.svg" in report, "from fine-tuning, since the import itself has learned nothing"
     assert [line.state for line in status(planned(path))] == ["finished"] * 4
 
 

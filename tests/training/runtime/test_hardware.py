@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 import torch
 
+from actbench.analysis.results import compare_runs
 from actbench.config import load_recipe
 from actbench.config.schema import HardwareSection, OptimizerSection
 from actbench.data.keys import keyed_generator, keyed_generators
@@ -158,7 +159,8 @@ def test_a_resumed_run_keeps_its_kind_of_dropout_and_a_report_says_if_kinds_diff
         assert results(trained(True, f"resumed-{fused}").folder) == results(whole[fused].folder)
     assert results(whole[True].folder) != results(whole[False].folder)
     relu = trained(True, "whole-True", "model.activation.name=relu")
-    assert ["dropout masks" in " ".join(caveats([gelu, relu], "gelu")) for gelu in whole.values()] == [True, False]
+    said = [" ".join(caveats(compare_runs([gelu, relu], "gelu"))) for gelu in whole.values()]
+    assert ["dropout masks" in text for text in said] == [True, False]
 
 
 def test_the_next_steps_batches_are_built_while_a_step_is_taken(tiny_recipe, monkeypatch):

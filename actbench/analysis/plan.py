@@ -1,0 +1,240 @@
+"""What a study sets out to compare: its claims, its extra pairs and its controls, and when each was stated."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Annotated, Literal, NamedTuple
+
+from pydantic import AwareDatetime, BeforeValidator, Field
+
+from actbench.analysis.quantities import BETTER, Quantity, main_quantity
+from actbench.analysis.suites import GLUE, PROBES, ZERO_SHOT
+from actbench.analysis.verdicts import MARGIN
+from actbench.config.section import NonNegativeFloat, Positive, Section, Several
+
+
+class PlannedComparison(Section):
+    """An additional pair of activations that a study compares, each given by its label or name."""
+
+    activation: str
+    against: str
+
+
+def _as_text(figure: object) -> object:
+    """Formats a number with an explicit sign, like actbench's own differences. YAML parses -0.019 as a number."""
+    return f"{figure:+}".replace("-", "\N{MINUS SIGN}") if type(figure) in (int, float) else figure
+
+
+def _checked_train_size(size: object) -> object:
+    """Validates `train_size` with one error message. Pydantic would give one for each member of the union."""
+    if size in (None, "all") or (type(size) is int and size > 0):
+        return size
+    raise ValueError(f"'{size}' is not a number of examples (a number, or all)")
+
+
+class Claim(Section):
+    """A claim that `activation` beats a baseline in pre-training, on one `task`, or on a mean over tasks."""
+
+    text: Annotated[str, Field(min_length=1)]
+    """the claim in your words"""
+    activation: str
+    """the activation's name. If several variants have that name, give the label that the report shows"""
+    against: str | None = None
+    """the activation to compare with; the pair must be one of the study's `comparisons`. null: the study's baseline"""
+    model: str | None = None
+    """the name of the recipe that the claim is about; null: every model of the study"""
+    measure: Quantity | None = None
+    """[the metric to compare](studies.md#metrics); null: the score on `task`, or the loss if there is no task"""
+    task: str | None = None
+    """one task or evaluation corpus. `glue`, `zero-shot`, `probes` (the synthetic tasks) or `texts` (the evaluation
+    corpora) selects [the mean](statistics.md#means-over-tasks) over that group. Without a task, the loss is the
+    validation loss after pre-training"""
+    train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_checked_train_size)] = None
+    """restricts the claim to fine-tuning with this many training examples; null: the claim must hold at every
+    training-set size in the study"""
+    direction: Literal["lower", "higher"] | None = None
+    """whether the activation's result is claimed to be lower or higher than the baseline's; null: the better direction.
+    The metrics of an analysis, such as a rank, have no better direction"""
+    margin: NonNegativeFloat = 0.0
+    """the minimum difference that is claimed, in the metric's unit"""
+    about: Literal["result", "shapes"] = "result"
+    """`result`: the claim is about the `measure`. `shapes`: it says that the functions learned in pre-training
+    [differ by layer](statistics.md#do-the-learned-functions-differ-by-layer), and takes no `against`, `task`,
+    `direction` or `margin`"""
+    paper: Annotated[str, BeforeValidator(_as_text)] = ""
+    """the published difference, as a number or in words; it is shown beside yours. For a score on one task, the report
+    says whether your confidence interval contains that number"""
+
+    @property
+    def quantity(self) -> Quantity:
+        """The measure, with its default resolved."""
+        return self.measure or main_quantity(self.task)
+
+    @property
+    def is_on_pretraining(self) -> bool:
+        """Whether the claim can be judged from pre-training alone, without a downstream job."""
+        return self.quantity == "loss" and self.task is None
+
+    @property
+    def published_points(self) -> float | None:
+        """The paper's difference in points, or None unless it is comparable with ours.
+
+        Only a score on one task is comparable: a loss depends on the tokenizer, and a mean on the choice of tasks.
+        """
+        figure = re.fullmatch(r"([+-]?\d*\.?\d+)( points?)?", self.paper.replace("\N{MINUS SIGN}", "-"))
+        is_one_score = self.quantity == "score" and self.task not in (GLUE, PROBES, ZERO_SHOT)
+        return float(figure[1]) if figure and is_one_score else None
+
+    @property
+    def expected_direction(self) -> Literal["lower", "higher"]:
+        """The direction, with its default resolved."""
+        return self.direction or BETTER.get(self.quantity, "higher")
+
+    def spelled_out(self) -> Claim:
+        """Returns the claim with explicit defaults and without `paper`, so that equivalent claims compare equal."""
+        return self.model_copy(update={"measure": self.quantity, "direction": self.expected_direction, "paper": ""})
+
+
+class PlannedMean(Section):
+    """A planned mean over the tasks of one kind, such as "glue", for one recipe and one training-set size."""
+
+    model: str
+    kind: str
+    train_size: int | Literal["all"] | None
+    tasks: Several[str]
+
+    def is_claimed_by(self, claim: Claim) -> bool:
+        return (
+            claim.task == self.kind
+            and claim.model in (None, self.model)
+            and claim.train_size in (None, self.train_size)
+        )
+
+
+class Statement(Section):
+    """A snapshot of a study's claims, comparisons and baseline; `finished` counts the runs finished by then."""
+
+    time: AwareDatetime
+    finished: Annotated[int, Field(ge=0)]
+    baseline: str
+    baselines: dict[str, str] = Field(default_factory=dict)
+    controls: dict[str, str] = Field(default_factory=dict)
+    claim: Claim | None = None
+    claims: Several[Claim] = ()
+    comparisons: Several[PlannedComparison] = ()
+    means: Several[PlannedMean] = ()  # the means over tasks that the claims are about
+
+    @property
+    def all_claims(self) -> frozenset[Claim]:
+        """The claims under both `claim` and `claims`, with explicit defaults."""
+        claims = self.claims if self.claim is None else (self.claim, *self.claims)
+        return frozenset(claim.spelled_out() for claim in claims)
+
+    def tasks_of(self, claim: Claim) -> set[tuple[str, ...]]:
+        """The tasks of each mean that the claim is about; empty if none are recorded."""
+        return {mean.tasks for mean in self.means if mean.is_claimed_by(claim)}
+
+    def parts(self) -> dict[str, object]:
+        """Returns the statement's parts, normalised so that equivalent spellings are equal. A missing part is None."""
+        pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
+        baselines = (self.baseline, self.baselines)
+        return {
+            "claim": self.all_claims or None,
+            "comparisons": pairs or None,
+            "baseline": baselines,
+            "controls": self.controls or None,
+        }
+
+
+@dataclass(frozen=True)
+class PlannedRuns:
+    """The seeds that a study pre-trains with one activation in one model, which is given by its recipe name."""
+
+    model: str
+    activation: str
+    is_matched: bool
+    seeds: tuple[int, ...]
+
+
+@dataclass(frozen=True)
+class StudyPlan:
+    """Everything besides its runs that a study's results depend on. It is stored in study.json.
+
+    `statements` are dated snapshots of the study's claims and comparisons, oldest first. There are none if that history
+    is unknown. An empty line in `about` starts a paragraph.
+    """
+
+    title: str = ""
+    about: str = ""
+    claims: tuple[Claim, ...] = ()
+    comparisons: tuple[PlannedComparison, ...] = ()
+    statements: tuple[Statement, ...] = ()
+    not_begun: int = 0  # the number of runs that have not started
+    margin: float = MARGIN  # the smallest difference of losses that matters, in nats
+    note: str = ""  # shown above the findings
+    means: tuple[PlannedMean, ...] = ()  # the means over tasks that the claims are about
+    controls: Mapping[str, str] = field(default_factory=dict)  # model -> its control model
+    first_looks: Mapping[str, str] = field(default_factory=dict)  # model -> the model of its short runs
+    added: tuple[str, ...] = ()  # the labels of the activations of --add
+    files: Mapping[str, str] = field(default_factory=dict)  # recorded name -> activation as the user gave it
+    beside_evidence: bool = False
+    planned_runs: tuple[PlannedRuns, ...] = ()
+
+
+class Change(NamedTuple):
+    """The parts that were stated, changed or withdrawn since the previous statement."""
+
+    verb: str
+    parts: list[str]
+    statement: Statement
+    kept: frozenset[Claim]  # the claims that are in both statements and cover the same tasks in each
+
+
+def changes(statements: Sequence[Statement]) -> Iterator[Change]:
+    """Yields all changes between consecutive statements, oldest first.
+
+    The claims and comparisons of the first statement are reported as "stated".
+    """
+    if not statements:
+        return
+    previous = statements[0].model_copy(update={"claim": None, "claims": (), "comparisons": ()})
+    for statement in statements:
+        before = previous.parts()
+        in_both = previous.all_claims & statement.all_claims
+        kept = frozenset(claim for claim in in_both if _has_same_tasks(claim, previous, statement))
+        parts_by_verb: dict[str, list[str]] = {}
+        for part, value in statement.parts().items():
+            if value != before[part] or (part == "claim" and kept != in_both):
+                parts_by_verb.setdefault(_verb(before[part], value), []).append(part)
+        for verb, parts in parts_by_verb.items():
+            yield Change(verb, parts, statement, kept)
+        previous = statement
+
+
+def _has_same_tasks(claim: Claim, before: Statement, after: Statement) -> bool:
+    """Whether the claim covers the same tasks in both statements. True if `before` recorded no tasks."""
+    recorded = before.tasks_of(claim)
+    return not recorded or recorded == after.tasks_of(claim)
+
+
+def _verb(before: object, after: object) -> str:
+    if before is None:
+        return "stated"
+    return "withdrawn" if after is None else "changed"
+
+
+def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime | None:
+    """Returns when the claim, its baseline or the controls were last changed.
+
+    Returns None if a run had already finished by then, or if no statement was recorded. Changes to the study's other
+    claims are ignored.
+    """
+    time = None
+    for change in changes(statements):
+        concerns_claim = "claim" in change.parts and claim.spelled_out() not in change.kept
+        if concerns_claim or "baseline" in change.parts or "controls" in change.parts:
+            if change.statement.finished:
+                return None
+            time = change.statement.time
+    return time
