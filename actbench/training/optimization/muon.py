@@ -10,6 +10,7 @@ Shapes: O outputs and I inputs of a matrix; the matrices of E experts are (E, O,
 import math
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import torch
@@ -67,7 +68,8 @@ class AdamWWithMuon(torch.optim.AdamW):
 
     @torch.no_grad()
     def _muon_step(self, weights: list[Tensor], lr: float | Tensor, weight_decay: float) -> None:
-        shrink = 1 - lr * weight_decay
+        as_factor = partial(torch.as_tensor, dtype=torch.float32, device=weights[0].device)
+        shrink, step_size = as_factor(1 - lr * weight_decay), lr * -ADAMW_RMS
         gradient_share = (1 - self.momentum) * (1 if self.found_inf is None else 1 - self.found_inf)
         by_shape: dict[torch.Size, list[tuple[Tensor, Tensor]]] = defaultdict(list)  # matrices with their updates
         for weight in weights:
@@ -81,7 +83,7 @@ class AdamWWithMuon(torch.optim.AdamW):
                 by_shape[matrix.shape].append((matrix, _wide(view(update))))
         for shape, pairs in by_shape.items():
             stack_size = max(1, MAX_STACK // shape.numel())
-            scale = torch.as_tensor(-lr * ADAMW_RMS * math.sqrt(shape[-1]), dtype=torch.float32, device=weight.device)
+            scale = as_factor(step_size * math.sqrt(shape[-1]))
             for first in range(0, len(pairs), stack_size):
                 matrices, updates = zip(*pairs[first : first + stack_size], strict=True)
                 for matrix, step in zip(matrices, orthogonalized(torch.stack(updates).to(self.dtype)), strict=True):
