@@ -34,13 +34,13 @@ def _ladder() -> str:
     for rung, file in enumerate((settings.LONG_RECIPES["muon"], *settings.HIGHER_RUNGS), start=1):
         recipe, counts = load_recipe(file), counts_of(str(file))
         fetched = getattr(recipe.corpus, "max_tokens", None) or 0
-        disk = RUNS_PER_SIZE * footprint.STORED_BYTES * counts["parameters"] + ladder.packing_bytes(recipe, fetched)
+        disk = RUNS_PER_SIZE * footprint.STORED_BYTES * counts["parameters"] + footprint.packing_bytes(recipe, fetched)
         memory, hours, download = "runs on a CPU", "", "none"
         if rung > ladder.CPU_RUNGS:
             needs = [footprint.memory_bytes(recipe, "bf16", splits) for splits in footprint.possible_oom_splits(recipe)]
             memory = f"{max(need for need in needs if need <= MODEST_BYTES) / 2**30:.1f} GiB"
             hours = f"{RUNS_PER_SIZE * counts['flops'] / (UTILISATION * MODEST_TFLOPS * 1e12) / 3600:.0f}"
-            download = f"{ladder.text_bytes(recipe, fetched) / 1e9:.1f} GB"
+            download = f"{footprint.text_bytes(recipe, fetched) / 1e9:.1f} GB"
         size_cells = f"{rung} | `{file}` | {count(counts['parameters'])} | {count(counts['tokens'])}"
         text += f"| {size_cells} | {memory} | {hours} | {disk / 1e9:.2g} GB | {download} |\n"
     return text
@@ -50,7 +50,7 @@ def _ladder() -> str:
 def counts_of(name: str, *changes: str) -> dict[str, int]:
     """Returns a built-in recipe's parameter counts, and the steps, tokens and FLOPs of its whole training."""
     recipe = load_recipe(FOLDER / f"{name}.yaml", changes)
-    vocabulary = BERT_VOCABULARY if recipe.tokenizer.file else recipe.tokenizer.vocab_size
+    vocabulary = footprint.known_vocabulary_size(recipe.tokenizer) or BERT_VOCABULARY
     counts = size(recipe.model, vocabulary, recipe.batch.length)
     assert recipe.total_steps is not None
     tokens = recipe.total_steps * recipe.tokens_per_step

@@ -1,4 +1,4 @@
-"""Converts a difference in loss into its equivalent in training tokens.
+"""Converts a difference in loss into its equivalent in training tokens, and into an effective speed-up.
 
 The baseline is trained a second time, on a smaller budget with its own complete learning-rate schedule. Its two losses
 give the conversion from nats to tokens, on the assumption that near these budgets the loss falls linearly in the log of
@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from actbench.analysis.cohorts import grouped, run_setup
+from actbench.analysis.estimates import paired
 from actbench.analysis.labels import label
 from actbench.analysis.rows import Comparison, runs_of
 from actbench.analysis.statistics import ratio_interval
@@ -50,6 +51,57 @@ class Worth:
         if self.at_most is not None and self.at_most < 1:
             return "fewer"
         return "not shown"
+
+
+@dataclass(frozen=True)
+class StepTimes:
+    """The seconds per step of two runs' models, which took turns on one device. Each has a value for every round."""
+
+    run: str
+    baseline_run: str
+    device: str
+    seconds: tuple[float, ...]
+    baseline_seconds: tuple[float, ...]
+
+
+@dataclass(frozen=True)
+class SpeedUp:
+    """The effective speed-up: the baseline's training time to reach an activation's loss, divided by the activation's.
+
+    It is the ratio of tokens (see `Worth`) times `throughput`, the activation's tokens per second over the baseline's.
+    Each bound is the product of both factors' bounds, so the interval is conservative. None means the same as in Worth.
+    """
+
+    ratio: float | None
+    at_least: float | None
+    at_most: float | None
+    throughput: float
+    device: str
+
+
+def step_times_of(comparison: Comparison, timed: Sequence[StepTimes]) -> StepTimes | None:
+    """Returns the step times that were measured for the comparison's two activations, if any."""
+    own, of_baseline = (
+        {run.id for run in runs_of(side)} for side in (comparison.observations, comparison.baseline_observations)
+    )
+    return next((each for each in timed if each.run in own and each.baseline_run in of_baseline), None)
+
+
+def effective_speed_up(comparison: Comparison, shorter: ShorterRuns, timed: Sequence[StepTimes]) -> SpeedUp | None:
+    """Returns None without step times, or if the runs say nothing about the equivalent in tokens."""
+    worth, times = token_equivalent(comparison, shorter), step_times_of(comparison, timed)
+    if worth is None or times is None or not (worth.at_least or worth.at_most):
+        return None
+    rounds = zip(times.baseline_seconds, times.seconds, strict=True)
+    log_throughput = paired([math.log(baseline / own) for baseline, own in rounds])
+    low, high = log_throughput.interval() or (log_throughput.mean, log_throughput.mean)
+    return SpeedUp(
+        ratio=worth.ratio and worth.ratio * math.exp(log_throughput.mean),
+        at_least=worth.at_least and worth.at_least * math.exp(low),
+        at_most=worth.at_most and worth.at_most * math.exp(high),
+        throughput=math.exp(log_throughput.mean),
+        device=times.device,
+    )
 
 
 def token_equivalent(comparison: Comparison, shorter: ShorterRuns) -> Worth | None:

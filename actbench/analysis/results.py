@@ -11,7 +11,7 @@ from functools import cached_property
 from actbench.analysis.baselines import Baseline, baseline_of
 from actbench.analysis.cohorts import TUNE, grouped, run_setup
 from actbench.analysis.compare import compare
-from actbench.analysis.exchange import ShorterRuns
+from actbench.analysis.exchange import ShorterRuns, SpeedUp, StepTimes, effective_speed_up
 from actbench.analysis.labels import activation_label, usual_partner, without_scale
 from actbench.analysis.observe import observe
 from actbench.analysis.plan import Claim, PlannedMean, PlannedRuns, StudyPlan, preregistered_at
@@ -37,6 +37,7 @@ class Results:
     chosen: Sequence[str]
     grids: Grids
     shorter: ShorterRuns
+    step_times: Sequence[StepTimes] = ()
 
     @cached_property
     def sides(self) -> dict[Setup, Sides]:
@@ -67,6 +68,10 @@ class Results:
     def is_complete(self) -> bool:
         """Whether every planned run has ended."""
         return not self.plan.not_begun and all(run.status in ("finished", "failed") for run in self.runs)
+
+    def speed_up(self, comparison: Comparison) -> SpeedUp | None:
+        """The effective speed-up of a comparison of validation losses, if a study has measured what it needs."""
+        return effective_speed_up(comparison, self.shorter, self.step_times)
 
     def first_run(self, setup: Setup) -> Run:
         """A run of the set-up, from which the settings that all of its runs share can be read."""

@@ -57,6 +57,7 @@ class SizeTrend:
     also_differ: tuple[str, ...]
     slope: Slope | None = None
     reason: str = ""
+    counted: str = "parameters"  # what the points' `parameters` are
 
     @property
     def activation(self) -> str:
@@ -101,13 +102,14 @@ def _one_model_per_size(series: list[SizePoint]) -> list[list[SizePoint]]:
 
 def _trend(points: Sequence[SizePoint]) -> SizeTrend:
     """Builds a trend. If the tokenizers differ, it uses bits per byte, as nats per token are not comparable."""
+    points, counted = _without_dominant_embeddings(points)
     runs = [point.run for point in points]
     in_bits = len({run.info["data"]["hash"] for run in runs}) > 1 and all(map(bits_per_nat, runs))
     if in_bits:
         points = [point._replace(factor=bits_per_nat(point.run) or 1.0) for point in points]
     recipes = [point.settings["recipe"] for point in points]
     differing = dict.fromkeys(key for recipe in recipes for key in changes(recipes[0], recipe) if key not in SIZE_KEYS)
-    trend = SizeTrend(tuple(points), "bits per byte" if in_bits else "nats", tuple(differing))
+    trend = SizeTrend(tuple(points), "bits per byte" if in_bits else "nats", tuple(differing), counted=counted)
 
     if breaking := [key for key in differing if key.startswith(BREAKS_A_SLOPE)]:
         return replace(trend, reason=f"the models also differ in {' and '.join(breaking)}")
@@ -118,6 +120,22 @@ def _trend(points: Sequence[SizePoint]) -> SizeTrend:
         differences[parameters] = {seed: factor * difference for seed, difference in comparison.by_seed.items()}
     slope = slope_over_sizes(differences)
     return replace(trend, slope=slope, reason="" if slope else "some sizes share seeds, but no seed has all sizes")
+
+
+def _without_dominant_embeddings(points: Sequence[SizePoint]) -> tuple[Sequence[SizePoint], str]:
+    """Counts only non-embedding parameters if embeddings are over half of any model. Also returns what is counted.
+
+    The total would then understate how much the layers grow, which is where the activation is.
+    """
+    layers = []
+    for point in points:
+        model = point.run.info["model"]
+        embeddings = model["parameters"] - model.get("non_embedding_parameters", model["parameters"])
+        layers.append(point._replace(parameters=point.parameters - embeddings))
+    dominate = any(2 * part.parameters < whole.parameters for part, whole in zip(layers, points, strict=True))
+    if dominate and len({point.parameters for point in layers}) == len(points):  # unless only the embeddings grow
+        return sorted(layers, key=lambda point: point.parameters), "non-embedding parameters"
+    return points, "parameters"
 
 
 def slope_over_sizes(differences: Mapping[int, Mapping[Any, float]]) -> Slope | None:

@@ -44,13 +44,17 @@ TO_START_FROM = {
         "gates": "GLU variants of recent LLMs against SwiGLU, with sparsity",
     },
 }
+# Recipes that only serve to reproduce our published results, or to resume runs of earlier releases.
+FOR_THE_RECORD = (
+    *(f"ladder/{name}" for name in ("2", "3", "4", "5", "13m", "35m", "110m")),
+    *(f"polycom/{name}" for name in ("dense-nano-short", "dense-tuned-muon", "moe-nano-short", "moe-quiet")),
+    *("femto/gpt-deep", "pico/bert-short"),
+)
 
 
 @app.command("list")
 def list_(
-    show_all: Annotated[
-        bool, typer.Option("--all", help="List all recipes and studies that come with actbench.")
-    ] = False,
+    show_all: Annotated[bool, typer.Option("--all", help="List the other recipes and studies too.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """List suggested recipes and studies. Pass a name to --recipe, or to actbench study run.
@@ -69,12 +73,14 @@ def list_(
 
 
 def _all_summaries() -> dict[str, dict[str, str]]:
-    """Returns a summary of each shipped file: the title of a study, or the first sentence of a recipe's file."""
+    """Summarises each shipped file for users: the title of a study, or the first sentence of a recipe's file."""
     from actbench.config.reading.resolve import read_chain
     from actbench.config.shipped import shipped
 
     files: dict[str, dict[str, str]] = {"recipes": {}, "studies": {}}
     for name, path in shipped().items():
+        if name in FOR_THE_RECORD:
+            continue
         keys = read_chain(path).data
         if "experiments" in keys:
             files["studies"][name] = keys["title"]

@@ -52,7 +52,7 @@ def _sentence(trend: SizeTrend) -> str:
     if slope.verdict == "too few seeds":
         outcome = f"but a verdict needs {FEWEST_SEEDS} seeds"
     return (
-        f"From {millions(sizes[0])} to {millions(sizes[-1])} parameters, {difference} changes by "
+        f"From {millions(sizes[0])} to {millions(sizes[-1])} {trend.counted}, {difference} changes by "
         f"{show(slope.estimate.mean)} {trend.unit} per doubling ({'; '.join(details)}), {outcome}.{_confounds(trend)}"
     )
 
@@ -88,11 +88,12 @@ def scaling_table(trends: Sequence[SizeTrend]) -> Table:
         runs = [run for point in trend.points for run in point.comparison.run_ids]
         slope = {"mean": trend.slope.estimate.mean, "interval_95": trend.slope.estimate.interval()}
         row = {"activation": trend.activation, "against": trend.against, "slope": slope, "unit": trend.unit}
-        rows.append({**row, "seeds": trend.slope.seeds, "sizes": points, "runs": runs})
+        rows.append({**row, "counted": trend.counted, "seeds": trend.slope.seeds, "sizes": points, "runs": runs})
+    counted = " or ".join(sorted({trend.counted for trend in trends}))
     columns = [
         text("activation"),
         text("against"),
-        text("parameters", "sizes", lambda points: ", ".join(millions(point["parameters"]) for point in points)),
+        text(counted, "sizes", lambda points: ", ".join(millions(point["parameters"]) for point in points)),
         number("seeds"),
         estimate("slope (95% CI)", "slope", "mean", 4, "+"),
         text("unit"),
@@ -104,7 +105,7 @@ def scaling_table(trends: Sequence[SizeTrend]) -> Table:
 @style()
 def plot_scaling(trends: Sequence[SizeTrend], path: Path) -> None:
     """Draws a panel for each series of models, with a line for each activation."""
-    panels = list(grouped(trends, lambda trend: (trend.points[0].comparison.setup, trend.unit)).values())
+    panels = list(grouped(trends, lambda trend: (trend.points[0].comparison.setup, trend.unit, trend.counted)).values())
     has_one_baseline = all(len({trend.against for trend in panel}) == 1 for panel in panels)
     label_of = {
         id(each): each.activation if has_one_baseline else f"{each.activation} − {each.against}" for each in trends
@@ -118,7 +119,7 @@ def plot_scaling(trends: Sequence[SizeTrend], path: Path) -> None:
             _draw_trend(axes, trend, colour_of[label_of[id(trend)]], DODGE ** (position - (len(panel) - 1) / 2))
         sizes = sorted({point.parameters for trend in panel for point in trend.points})
         baseline = spelled(panel[0].against) if has_one_baseline else "the baseline"
-        axes.set(xscale="log", xlabel="parameters", ylabel=f"Δ loss to {baseline} ({panel[0].unit})")
+        axes.set(xscale="log", xlabel=panel[0].counted, ylabel=f"Δ loss to {baseline} ({panel[0].unit})")
         axes.set_xticks(sizes, list(map(millions, sizes)))
         axes.set_xlim(sizes[0] / 1.3, sizes[-1] * 1.3)
         axes.minorticks_off()

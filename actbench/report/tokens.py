@@ -1,8 +1,8 @@
-"""Says what a loss difference is worth in training tokens, and how much of an early gain remains."""
+"""Says what a loss difference is worth in training tokens and time, and how much of an early gain remains."""
 
 from typing import TypedDict
 
-from actbench.analysis.exchange import Worth, token_equivalent
+from actbench.analysis.exchange import SpeedUp, Worth, token_equivalent
 from actbench.analysis.gain_retention import GainRetention
 from actbench.analysis.results import Results
 from actbench.report.numbers import difference_cell, digits_for, fixed, significant
@@ -49,6 +49,29 @@ def worth_sentence(name: str, worth: Worth, model: str = "") -> str:
     return f"{opening} runs cannot show how many tokens the baseline needs {to_reach}."
 
 
+def speed_up_sentence(name: str, speed_up: SpeedUp, worth: Worth, model: str) -> str:
+    """Gives the effective speed-up and its two factors.
+
+    For example: "In gpt, mine's effective speed-up is 1.04× (95% CI 1.01 to 1.08): the baseline needs 1.09× the tokens
+    to reach mine's loss, and mine has 0.95× the baseline's throughput on NVIDIA H100."
+    """
+    tokens = _times(worth.ratio, worth.at_least, worth.at_most).partition(" (")[0]
+    factors = f"the baseline needs {tokens} the tokens to reach {name}'s loss, and {name} has "
+    factors += f"{speed_up.throughput:.2f}× the baseline's throughput on {speed_up.device}"
+    return f"In {model}, {name}'s effective speed-up is {speed_up_cell(speed_up, '95% CI ')}: {factors}."
+
+
+def speed_up_cell(speed_up: SpeedUp, interval_name: str = "") -> str:
+    """Formats the effective speed-up, as in "1.04× (1.01 to 1.08)" or "at least 1.43×"."""
+    return _times(speed_up.ratio, speed_up.at_least, speed_up.at_most, interval_name)
+
+
+def _times(ratio: float | None, at_least: float | None, at_most: float | None, interval_name: str = "") -> str:
+    if ratio and at_least and at_most:
+        return f"{ratio:.2f}× ({interval_name}{at_least:.2f} to {at_most:.2f})"
+    return f"at least {at_least:.2f}×" if at_least else f"at most {at_most:.2f}×"
+
+
 def _percent(ratio: float) -> str:
     """Formats how far a ratio is from 1 as an unsigned percentage, as in "22%"."""
     percent = 100 * abs(ratio - 1)
@@ -59,8 +82,12 @@ def worth_sentences(results: Results) -> list[str]:
     """Returns a sentence for each difference in validation loss whose baseline was also trained on a smaller budget."""
     sentences = []
     for comparison in results.pretraining:
-        if worth := token_equivalent(comparison, results.shorter):
-            sentences.append(worth_sentence(comparison.activation, worth, comparison.setup.model))
+        name, model = comparison.activation, comparison.setup.model
+        worth, speed_up = token_equivalent(comparison, results.shorter), results.speed_up(comparison)
+        if worth and speed_up:
+            sentences.append(speed_up_sentence(name, speed_up, worth, model))
+        elif worth:
+            sentences.append(worth_sentence(name, worth, model))
     return sentences
 
 

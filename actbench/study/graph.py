@@ -188,6 +188,7 @@ class Graph:
     def _shorter_nodes(self, nodes: Sequence[Node]) -> Iterator[Node]:
         if not self.study.exchange_rate:
             return
+        nodes = [node for node in nodes if node.model not in self.study.first_looks.values()]  # they get no verdict
         for model_nodes in grouped(nodes, lambda node: node.model).values():
             for node in _baseline_nodes(model_nodes, self.study.baseline):
                 yield ShorterNode(self.replanned(node.plan, shortened(node.plan.recipe)), full=node)

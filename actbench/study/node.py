@@ -37,16 +37,6 @@ class Node:
         return any(search.lrs is None for search in self.searches)
 
     @property
-    def best(self) -> int | None:
-        return None if self.is_waiting else 0
-
-    @property
-    def plans(self) -> tuple[AnyPlan, ...]:
-        return (self.plan,)
-
-    all_plans = plans
-
-    @property
     def shortens(self) -> Node | None:
         """The full-length node, if this node is a copy of it with a smaller budget."""
         return None

@@ -70,7 +70,7 @@ class PrecisionReferences:
     def __init__(self, graph: Graph):
         self._by_kind: dict[tuple[str, FollowUp | None], Run] = {}
         for node in graph.nodes:
-            if node.best is None:
+            if node.is_waiting:
                 continue
             model = _precision_key(node)
             self._offer(node.run, (model, None))

@@ -11,6 +11,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.baselines import Baselines
+from actbench.analysis.exchange import StepTimes
 from actbench.analysis.plan import StudyPlan
 from actbench.analysis.results import Results, compare_runs
 from actbench.errors import BadInput, Problem
@@ -41,6 +42,7 @@ class StudyRecord:
     waiting: int  # the number of runs whose ids depend on tuning runs that have not ended
     stated: str  # the file that records when the claims were stated
     fits: StoredFits | None = None  # function approximation: small networks fitted to smooth functions
+    step_times: tuple[StepTimes, ...] = ()  # for the effective speed-ups
     file: str = ""  # the study file
     file_hash: str = ""  # the hash of the study file's data
     working_folder: str | None = None  # None after an import
@@ -108,7 +110,8 @@ def results_of(record: StudyRecord, folder: Path) -> Results | None:
     shorter = {
         full: started[name] for full, name in record.shorter.items() if name in started and started[name].is_finished
     }
-    return compare_runs(compared, baseline, plan, record.chosen, tuning_runs, shorter)
+    results = compare_runs(compared, baseline, plan, record.chosen, tuning_runs, shorter)
+    return replace(results, step_times=record.step_times)
 
 
 def write_report_of(record: StudyRecord, folder: Path) -> tuple[Results | None, int]:

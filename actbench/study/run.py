@@ -41,6 +41,7 @@ from actbench.study.record import StudyRecord, is_imported, results_of, started_
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.schema import Study
 from actbench.study.selection import select
+from actbench.study.step_times import stored_step_times, time_steps
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.runtime.footprint import check_model_fits
 from actbench.training.runtime.signals import interruptible
@@ -139,11 +140,13 @@ def run_study(
         recorder.write()
         raise
     graph, part = graph.extended(), scheduler.graph
-    waiting = sum(node.best is None for node in part.nodes)
+    waiting = sum(node.is_waiting for node in part.nodes)
     if waiting:
         log.info(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
     with interruptible(STOPPED):
         failed = scheduler.unrecorded | _approximate(part)
+        if isinstance(launcher, LocalLauncher) and graph.shorter_ids and (results := current_results(graph)):
+            time_steps(graph, results)
     return replace(_report(graph), failed={**failed, **part.failed()})
 
 
@@ -223,9 +226,10 @@ def _record(graph: Graph) -> StudyRecord:
         tuning_runs=tuple(sorted(graph.tuning_ids)),
         grids=tuple(tuple(run.id for run in grid) for grid in graph.grids),
         shorter={node.shortens.run.id: node.run.id for node in graph.nodes if node.shortens},
-        waiting=sum(node.best is None and not node.shortens for node in graph.nodes),
+        waiting=sum(node.is_waiting and not node.shortens for node in graph.nodes),
         stated=study.record,
         fits=stored_fits(study.approximation, graph.runs) if study.approximation else None,
+        step_times=stored_step_times(graph.folder),
         file=os.path.relpath(graph.file.resolve(), graph.folder.resolve()) if graph.file else "",
         file_hash=graph.snapshot.file_hash if graph.snapshot else "",
         working_folder=os.path.relpath(Path.cwd(), graph.folder.resolve()),

@@ -92,8 +92,8 @@ class Study(Section):
     """the equivalence margin, in nats: the smallest difference in loss [that
     matters](statistics.md#better-worse-equivalent-or-inconclusive)"""
     exchange_rate: bool = False
-    """expresses each difference in loss as [its equivalent in training tokens](#token-efficiency).
-    For that, the baseline is also trained on two thirds of its budget"""
+    """expresses each difference in loss as [its equivalent in training tokens](#token-efficiency),
+    and as an effective speed-up. For that, the baseline is also trained on two thirds of its budget"""
     beside_evidence: bool = False
     """shows the study's differences for RAF, PolyNorm and PolyReLU beside [our published results](results.md) for the
     same models"""

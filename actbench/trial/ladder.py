@@ -11,6 +11,7 @@ from actbench.messages import NOTICE, log, only_from
 from actbench.report.numbers import count
 from actbench.study.tasks import plan_run
 from actbench.training.plan import Plan
+from actbench.training.runtime.footprint import packing_bytes, text_bytes
 from actbench.training.runtime.hardware import choose
 from actbench.training.runtime.machine import threads
 from actbench.trial import settings
@@ -85,13 +86,3 @@ def _prepare_corpus(recipe: Recipe, machine: Machine) -> None:
     available = planned.facts()["training_tokens_available"]
     if needed > available:
         raise BadInput(Problem(f"{need}, but has {count(available)} tokens", hint=hint))
-
-
-def text_bytes(recipe: Recipe, tokens: int) -> float:
-    """Estimates the bytes of English text that yield this many training tokens, including the held-out share."""
-    return tokens * (2.5 if recipe.tokenizer.vocab_size < 1000 else 4.7)
-
-
-def packing_bytes(recipe: Recipe, tokens: int) -> float:
-    """Estimates the cache's peak size: the text, two bytes per token in the shards, and two in their joined copy."""
-    return text_bytes(recipe, tokens) + 4 * tokens

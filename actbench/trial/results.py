@@ -1,13 +1,13 @@
 """Finds each activation's unscaled and scale-matched comparison among the rows of a trial's study."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from statistics import fmean
 from typing import Any
 
 from actbench.activations.base import UNSCALED
 from actbench.analysis import trials
-from actbench.analysis.exchange import Worth, token_equivalent
+from actbench.analysis.exchange import SpeedUp, Worth, token_equivalent
 from actbench.analysis.results import Results
 from actbench.analysis.rows import Comparison, Observation, finished, runs_of
 from actbench.config import Recipe
@@ -32,6 +32,7 @@ class Result:
     as_written: Comparison | None
     at_matched_scale: Comparison | None
     worth: Worth | None  # the equivalent of `as_written` in training tokens, if it was measured
+    speed_up: SpeedUp | None = None
     scaled: Scaled  # its recipes
     baseline: Scaled
     observations: Sequence[Observation]  # its unscaled runs
@@ -95,6 +96,7 @@ class Result:
         if self.is_baseline or self.is_rescaled_baseline:
             matched |= {"difference": 0.0, "interval": (0.0, 0.0), "verdict": "level"}
         facts["matched"] = {"input_scale": scale.input, "output_scale": scale.output, **matched}
+        facts["effective_speed_up"] = asdict(self.speed_up) if self.speed_up else None
         return facts | {"worth": worth_facts(self.worth) if self.worth else None}
 
 
@@ -140,6 +142,7 @@ def results_of(trial: Trial, study: Graph, rows: Results | None) -> list[Result]
                 as_written=as_written,
                 at_matched_scale=compared(matched, matched_baseline),
                 worth=token_equivalent(as_written, rows.shorter) if as_written else None,
+                speed_up=rows.speed_up(as_written) if as_written else None,
                 scaled=each,
                 baseline=baseline,
                 observations=unscaled,

@@ -13,7 +13,8 @@ from actbench.errors import BadInput, Problem
 
 SHORT_RECIPES = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # short runs, by optimiser
 LONG_RECIPES = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # long runs
-HIGHER_RUNGS = tuple(Path("ladder", name) for name in ("430k", "13m", "35m", "110m"))  # rung 1 is in LONG_RECIPES
+# Rung 1 is in LONG_RECIPES. The three largest are the models of the study `fineweb`.
+HIGHER_RUNGS = tuple(map(Path, ("ladder/430k", "fineweb/13m", "fineweb/37m", "fineweb/124m")))
 FALLBACK_RECIPE = Path("femto/gpt")  # the fallback for overrides that are incompatible with SHORT_RECIPES
 LONGER = 4  # --thorough has a setting with this many times the training tokens
 

@@ -6,7 +6,7 @@ The study file lists every activation in every model, unscaled and scale-matched
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 
-from actbench.analysis.trials import is_loss, needs_scale_matching
+from actbench.analysis.trials import is_gain, is_loss, needs_scale_matching
 from actbench.messages import NOTICE, log
 from actbench.report.numbers import difference_cell, duration, join
 from actbench.report.tables.comparisons import differences_table
@@ -18,6 +18,7 @@ from actbench.study.node import Node
 from actbench.study.pairing import check_device
 from actbench.study.run import STOPPED, Outcome, current_results, run_study
 from actbench.study.scheduler import Scheduler, TaskEnded
+from actbench.study.shorter import why_not_shortened
 from actbench.trial.machine import Machine
 from actbench.trial.request import Trial
 from actbench.trial.results import Result, nodes_of, results_of
@@ -65,7 +66,7 @@ class Stages:
         return run_study(self.needed, launcher, retry=is_one_stage, on_progress=self._task_ended)
 
     def _train_both_lengths(self) -> None:
-        """The default trial: short runs, then long runs, then scale-matched long runs where there is a difference."""
+        """The default trial: short runs, then long runs, and more long runs where there is a difference."""
         everything = list(self.trial.specs)
         short = self._unscaled(SHORT, everything)
         self._announce("the short runs", short)
@@ -86,6 +87,11 @@ class Stages:
             matched = self._matched(LONG, differing)
             self._announce(f"the scale-matched runs of {join(differing)}", matched)
             self._train(LONG, matched)
+        has_gain = any(result.as_written and is_gain(result.as_written) for result in distinct)
+        if has_gain and not why_not_shortened(self.trial.recipes[LONG]):  # `run` trains the runs that this adds
+            log.log(NOTICE, "training the baseline on fewer tokens too, for the effective speed-up")
+            study = self.needed.study.model_copy(update={"exchange_rate": True})
+            self.needed = replace(self.needed, study=study).extended()
 
     def _climb(self) -> None:
         """`--ladder`: one model size after another, each without the candidates that have lost in a smaller one."""

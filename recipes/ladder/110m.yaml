@@ -1,4 +1,4 @@
-# The largest model of `actbench try --ladder`, with the depth, width and learning rate of Pythia-160M.
+# The largest model of `actbench try --ladder` in 0.8, with the depth, width and learning rate of Pythia-160M.
 # We have not run it on a GPU.
 extends: 35m.yaml
 name: ladder-110m

@@ -1,4 +1,4 @@
-# The third model size of `actbench try --ladder`: a LLaMA-style GPT for a night on one GPU. We have not run it on one.
+# The third model size of `actbench try --ladder` in 0.8: a LLaMA-style GPT. We have not run it on a GPU.
 # Depth, width, optimiser and schedule are those of Pythia-31M (EleutherAI/pythia, models/31M).
 name: ladder-13m
 

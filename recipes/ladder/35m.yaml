@@ -1,4 +1,4 @@
-# The fourth model size of `actbench try --ladder`, with the depth, width and learning rate of Pythia-70M.
+# The fourth model size of `actbench try --ladder` in 0.8, with the depth, width and learning rate of Pythia-70M.
 # We have not run it on a GPU.
 extends: 13m.yaml
 name: ladder-35m

@@ -1,5 +1,5 @@
 # The second model size of `actbench try --ladder`, and the largest for a CPU. femto/gpt-lasting is the first.
-# Every size trains on 17 tokens per parameter. For this model, that is 1.4 epochs over the built-in corpus.
+# Both train on 17 tokens per parameter. For this model, that is 1.4 epochs over the built-in corpus.
 extends: ../femto/gpt-lasting.yaml
 name: ladder-430k
 

@@ -152,3 +152,18 @@ def test_a_report_ends_with_the_slope_and_has_the_figure(runs, tmp_path):
     for text in (ending, *((tmp_path / name).read_text(encoding="utf-8") for name in ("report.md", "report.html"))):
         assert f"{SLOPE:+.4f} nats per doubling" in text
     assert (tmp_path / "figures/scaling.pdf").read_bytes().startswith(b"%PDF")
+
+
+@pytest.mark.parametrize(("embeddings", "counted"), [(40_000, "parameters"), (60_000, "non-embedding parameters")])
+def test_embeddings_are_not_counted_if_they_dominate_a_model(tmp_path, embeddings, counted):
+    runs = []
+    for name, size in SIZES.items():
+        for run in fake_runs.pairs(tmp_path, seeds=2, name=name, parameters=size, layers=size // 100_000):
+            run.info["model"]["non_embedding_parameters"] = run.info["model"]["parameters"] - embeddings
+            runs.append(run)
+    (trend,) = size_trends(compare_runs(runs, "gelu"))
+    left_out = 0 if counted == "parameters" else embeddings
+    assert [point.parameters for point in trend.points] == [size - left_out for size in SIZES.values()]
+    assert f" M {counted}, the loss" in trend_sentences([trend])[0]
+    plot_scaling([trend], tmp_path / "scaling.svg")
+    assert ("non-embedding" in (tmp_path / "scaling.svg").read_text()) == bool(left_out)

@@ -12,8 +12,9 @@ from typer.main import get_command
 from actbench import __version__
 from actbench.cli.main import app
 from actbench.cli.options import parse_seeds
-from actbench.cli.recipe import TO_START_FROM
+from actbench.cli.recipe import FOR_THE_RECORD, TO_START_FROM
 from actbench.config import load_recipe
+from actbench.config.shipped import shipped
 from actbench.errors import BadInput
 from actbench.study import load_study
 from support.commands import command
@@ -175,7 +176,8 @@ def test_what_recipe_show_prints_is_the_same_recipe(actbench, tmp_path):
 @pytest.mark.slow
 def test_recipes_that_come_with_actbench_have_names_in_every_folder(actbench, tmp_path):
     names = only_object(actbench("recipe", "list", "--json", check=0).stdout)
-    assert len(names["recipes"]) + len(names["studies"]) == len(list((ROOT / "recipes").rglob("*.yaml")))
+    assert {*names["recipes"], *names["studies"], *FOR_THE_RECORD} == set(shipped())
+    assert "ladder/2" not in names["recipes"]
     assert actbench("recipe", "check", *names["recipes"], check=0).stdout == f"{len(names['recipes'])} good\n"
     few, every = (actbench("recipe", "list", *option, check=0).stdout for option in ([], ["--all"]))
     assert "raft-cola" not in few and "Do RAFT's claims hold" in every

@@ -2,13 +2,22 @@
 
 import html
 import json
+import math
+import os
+from dataclasses import replace
+from unittest import mock
 
 import pytest
 
 import actbench
-from actbench.store import Run
+from actbench.analysis.exchange import StepTimes, Worth, effective_speed_up
+from actbench.analysis.results import compare_runs
+from actbench.report.tokens import speed_up_cell
+from actbench.store import Run, environment
 from actbench.study import load_study
+from actbench.study.launchers.local import LocalLauncher
 from actbench.study.selection import select
+from support import fake_runs
 from support.faults import refusal
 from support.rows import screen
 from support.studies import Here, carry_out, experiment, planned
@@ -68,3 +77,40 @@ def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_pat
     gelu, raf = summary.facts()["results"]
     assert gelu["worth"] is None and raf["worth"]["at_least"] < raf["worth"]["tokens_ratio"] < raf["worth"]["at_most"]
     assert summary.to_frame()["worth.tokens_ratio"][1] == summary.results[1].worth.ratio
+
+
+@pytest.mark.slow
+def test_a_slow_activation_gets_its_effective_speed_up_from_alternating_steps(tiny_recipe, study_file, write):
+    """Its runs' own speeds say that it is fast, as they might on a machine that was busy during the baseline's runs."""
+    tiny_recipe("gpt", **LEARNS, hardware={"compile": "never"})
+    slow = "import time, torch\ndef slow(x):\n    time.sleep(0.1)\n    return torch.relu(x)\n"
+    activations = ["gelu", f"{write(slow, 'mine.py')}:slow"]
+    path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", activations, range(6))])
+    with mock.patch("time.sleep"):
+        assert "effective speed-up" not in screen(carry_out(path).results), "another launcher's device is elsewhere"
+    variables = dict(os.environ)
+    outcome = carry_out(path, LocalLauncher(path.parent / "runs", None))
+    (times,), (comparison,) = outcome.results.step_times, outcome.results.pretraining
+    assert min(times.seconds) > 0.1 and len(times.baseline_seconds) == 20 and os.environ == variables
+    speed_up = outcome.results.speed_up(comparison)
+    assert f"on {environment()['processor']}." in screen(outcome.results)
+    assert f"slow's effective speed-up is {speed_up.ratio:.2f}× (95% CI" in screen(outcome.results)
+    assert "effective speed-up (95% CI)" in (outcome.report.parent / "report.md").read_text(encoding="utf-8")
+    with mock.patch("actbench.study.step_times.run_in_process", side_effect=AssertionError):
+        assert carry_out(path, LocalLauncher(path.parent / "runs", None)).results.step_times == (times,)
+
+
+@pytest.mark.parametrize(
+    ("worth", "expected"),
+    [(Worth(1.2, 1.1, 1.3), "0.96× (0.87 to 1.05)"), (Worth(None, 1.5, None), "at least 1.19×"), (Worth(), None)],
+)
+def test_the_effective_speed_up_is_the_ratio_of_tokens_times_that_of_throughputs(worth, expected, tmp_path):
+    """The steps take 1.25 times as long, and the 95% CI of their 20 rounds is a factor of 1.0096 on either side."""
+    runs = fake_runs.pairs(tmp_path)
+    (comparison,) = compare_runs(runs, "gelu").pretraining
+    seconds = tuple(1.25 * math.exp(noise) for noise in (0.02, -0.02) * 10)
+    times = StepTimes(runs[-1].id, runs[0].id, "a GPU", seconds, (1.0,) * 20)
+    with mock.patch("actbench.analysis.exchange.token_equivalent", return_value=worth):
+        speed_up = effective_speed_up(comparison, {}, [times])
+        assert effective_speed_up(comparison, {}, [replace(times, run="another")]) is None
+    assert (speed_up and speed_up_cell(speed_up)) == expected

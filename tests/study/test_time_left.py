@@ -46,9 +46,9 @@ def simulate(graph, jobs=1):
 
 def test_the_time_left_is_right_for_a_size_that_has_not_started(study_file):
     sizes = experiment("gpt.yaml", ["gelu", "relu"], seeds=range(3))
-    sizes["axes"] = {SIZE: SIZES} | sizes["axes"]
+    sizes["axes"][SIZE] = SIZES
     ends, durations = simulate(open_study(study_file(experiments=[sizes]), RUNS))
-    for n_ended in range(7, len(ends)):  # from the first run of the second size
+    for n_ended in range(4, len(ends)):  # from the first run of the second size
         assert ends[n_ended - 1].seconds_left == pytest.approx(sum(durations[n_ended:]), rel=0.01)
     assert ends[-1].seconds_left is None and str(ends[-2]).endswith(" left")
 

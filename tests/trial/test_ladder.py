@@ -142,10 +142,11 @@ def test_every_rung_is_larger_and_trains_as_long_for_its_size():
     assert sizes == sorted(set(sizes))
     for recipe, size in zip(SHIPPED.recipes, sizes, strict=True):
         tokens = recipe.total_steps * recipe.tokens_per_step
-        assert 17 <= tokens / size < 18
+        assert 17 <= tokens / size < 20.1
         assert recipe.corpus.source == "builtin" or (
             recipe.corpus.max_tokens > tokens and not recipe.model.recency_bias
         )
+    assert SHIPPED.recipes[2:] == [load_recipe(Path("fineweb", size)) for size in ("13m", "37m", "124m")]
     assert SHIPPED.recipes[1:] == [load_recipe(file) for file in settings.HIGHER_RUNGS]
 
 
@@ -153,12 +154,12 @@ def test_every_rung_is_larger_and_trains_as_long_for_its_size():
 def test_the_first_rungs_optimiser_and_rate_carry_over():
     changed = replace(SHIPPED, recipe=settings.LONG_RECIPES["adamw"], changes=("optimizer.lr=2e-3",))
     assert {recipe.optimizer.kind for recipe in changed.recipes} == {"adamw"}
-    assert [recipe.optimizer.lr for recipe in changed.recipes] == [2e-3, 1e-3, 2e-4, 2e-4, 1.2e-4], "a fifth of each"
+    assert [recipe.optimizer.lr for recipe in changed.recipes] == [2e-3, 1e-3, *[3.6e-4] * 3], "a fifth of each"
     assert replace(changed, changes=()).recipes[2:] == SHIPPED.recipes[2:], "the GPU rungs' runs serve both"
 
 
 @pytest.mark.slow
-def test_the_fourth_rung_fits_a_modest_card_with_each_of_the_papers_functions():
+def test_a_model_of_35m_parameters_fits_a_modest_card_with_each_of_the_papers_functions():
     counted_bytes = runpy.run_path(str(ROOT / "benchmarks/ladder_memory.py"))["counted_bytes"]
     peaks = [
         counted_bytes(load_recipe(Path("ladder/35m"), ["batch.accumulate=2", f"model.activation.name={name}"]))
@@ -187,6 +188,7 @@ def test_each_gpu_rung_takes_steps_compiled_and_in_bf16(tmp_path, corpus_file):
     """All are shrunk to one size, so that they share the compiled code. It is too wide to be compiled whole."""
     changes = [f"corpus={{source: files, files: [{corpus_file}]}}", "budget.steps=4", "logging.every_steps=1"]
     changes += ["model={n_layers: 1, d_model: 96, n_heads: 2, d_ff: 64}", "batch={sequences: 2, length: 16}"]
+    changes += ["batch.accumulate=1", "tokenizer={file: null, vocab_size: 300}"]
     changes += ["validation={fraction: 0.05, sequences: 4}", "hardware={precision: bf16, compile: always}"]
     for file in settings.HIGHER_RUNGS[ladder.CPU_RUNGS - 1 :]:
         run = pretrain(plan(load_recipe(file, changes), tmp_path), resume=False)

@@ -39,7 +39,7 @@ def form(recipe):
 
 
 def trained():
-    return Counter(form(run.recipe) for run in list_runs(Path("runs")))
+    return Counter(form(run.recipe) for run in list_runs(Path("runs")) if "-shorter" not in run.id)
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def known_losses(tiny_recipe, write, monkeypatch):
     def loss(self, **_):
         name, is_long, is_matched = form(self.recipe)
         noise = Random(f"{form(self.recipe)} {self.recipe.seed}").uniform(-0.001, 0.001)
-        return 3 + TO_GELU[name][is_long][is_matched] + noise
+        return 3 + TO_GELU[name][is_long][is_matched] + noise + 0.05 * self.recipe.name.endswith("-shorter")
 
     short = tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1}, optimizer={"kind": "muon"})
     monkeypatch.setitem(settings.SHORT_RECIPES, "muon", short)
@@ -72,7 +72,8 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert [row["verdict"] for row in report["results"]] == ["baseline", "better", "worse"]
     assert [row["below_margin"] for row in report["results"]] == [False, False, True]
     assert [row["verdict"] for row in report["first_look"]] == ["baseline", "worse", "better"]
-    assert [row["worth"] for row in report["results"]] == [None] * 3
+    assert report["results"][1]["worth"]["tokens_ratio"] == pytest.approx(2 ** (0.01 / 0.05), abs=0.02), "1 step of 2"
+    assert len(list(Path("runs").glob("*-shorter-*"))) == len(list(Path("runs").glob("long-shorter-gelu-*"))) == 6
     relu, silu = report["advice"]
     assert relu.startswith("relu is better than gelu, both unscaled and scale-matched")
     assert silu == "silu is worse than gelu by less than the margin when unscaled."
@@ -123,6 +124,7 @@ def test_a_function_that_wins_only_when_scale_matched_is_to_be_trained_that_way(
     summary = try_activations("softplus", against="gelu")
     assert summary.advice[0].startswith("softplus is worse than gelu when unscaled, and is better than it when")
     assert "matched_scale=" in str(summary.training_lines["softplus"])
+    assert not list(Path("runs").glob("*-shorter-*")), "the effective speed-up is only for an unscaled gain"
 
 
 @pytest.mark.slow

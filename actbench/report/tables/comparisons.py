@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from statistics import fmean, median
 from typing import Any
 
@@ -23,7 +24,7 @@ from actbench.report.numbers import (
 )
 from actbench.report.quantities import measured, wording_of
 from actbench.report.tables.table import Table, number, text
-from actbench.report.tokens import worth_facts
+from actbench.report.tokens import speed_up_cell, worth_facts
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
 
@@ -91,6 +92,12 @@ def main_table(results: Results) -> Table:
     notes = [*correction_notes(comparisons), *no_verdict_notes(comparisons), *_identical_notes(comparisons)]
     others = [each for each in comparisons if each.against != results.baselines[each.setup]]
     notes += dict.fromkeys(f"Δ of {each.activation} is relative to {each.against}." for each in others)
+    if devices := {row["effective_speed_up"]["device"] for row in rows if "effective_speed_up" in row}:
+        columns.append(number("effective speed-up (95% CI)", "_speed_up"))
+        notes.append(
+            "The effective speed-up is the ratio of tokens that the baseline needs to reach the same loss, times the "
+            f"ratio of throughputs. Those come from alternating steps on {join(sorted(devices))}."
+        )
     title = "Mean validation loss in nats, with the best in bold, and its paired difference Δ from the baseline"
     return Table.of("main", title, columns, rows, notes)
 
@@ -108,6 +115,8 @@ def _rows_of_model(setup: Setup, comparisons: Sequence[Comparison], results: Res
             row |= comparison_facts(comparison) | {"_difference": difference_cell(comparison, digits)}
             if worth := token_equivalent(comparison, results.shorter):
                 row["worth"] = worth_facts(worth)
+            if speed_up := results.speed_up(comparison):
+                row |= {"effective_speed_up": asdict(speed_up), "_speed_up": speed_up_cell(speed_up)}
         elif label == results.baselines[setup]:
             row["_difference"] = "baseline"
         if label in runs:

@@ -196,13 +196,13 @@ def possible_oom_splits(recipe: Recipe) -> list[int]:
     return [oom_splits for oom_splits in range(1, sequences + 1) if sequences % oom_splits == 0]
 
 
-def oom_splits_that_fit(recipe: Recipe, hardware: Hardware) -> int:
-    """Returns the smallest number of splits with which a micro-batch should fit into the device's memory.
+def oom_splits_that_fit(recipe: Recipe, hardware: Hardware, share: float = 1.0) -> int:
+    """Returns the fewest splits with which a micro-batch should fit into this share of the device's memory.
 
     If no number is large enough, returns the largest possible number.
     """
     *fewer, most = possible_oom_splits(recipe)
-    available = device_bytes(hardware.device)
+    available = share * device_bytes(hardware.device)
     for oom_splits in fewer:
         if memory_bytes(recipe, hardware.precision, oom_splits, hardware.device) <= available:
             return oom_splits
