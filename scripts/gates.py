@@ -2,10 +2,9 @@
 
 import pandas as pd
 from league_tables import matched
-from study_tables import RESULTS, at_most, by_seed, markdown, read_rows, read_study, tested_together, verdict
+from study_tables import RESULTS, by_seed, capped_cell, markdown, read_rows, read_study, tested_together, verdict
 
 from actbench.analysis.rows import Comparison
-from actbench.report.numbers import difference_cell
 
 BASELINE = "swiglu"
 STEP = "bounded_swiglu (after_silu=True, limit=7.0)"
@@ -56,4 +55,4 @@ def tables() -> dict[str, str]:
 
 
 def _cell(comparison: Comparison) -> str:
-    return at_most(difference_cell(comparison, 3), 4)
+    return capped_cell(comparison, 3)

@@ -14,7 +14,7 @@ import numpy as np
 from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_SENSITIVE_TASKS, SHAPES, PairedExperiment, all_experiments
 from sources import BERT, GPT, INITIALISATIONS, MIXTURE, SIZE_STUDIES, Setup
 from statsmodels.stats.meta_analysis import combine_effects
-from study_tables import RESULTS, at_most, markdown, read_rows
+from study_tables import RESULTS, capped_cell, markdown, read_rows
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.estimates import Estimate, weighted_sum
@@ -22,7 +22,7 @@ from actbench.analysis.pooling import merged_by_seed, pooled_verdict
 from actbench.analysis.verdicts import Direction, in_words
 from actbench.report.evidence import ClaimEvidence, Model, Published
 from actbench.report.figures.evidence import plot_evidence
-from actbench.report.numbers import fixed, millions, value_range, with_interval
+from actbench.report.numbers import fixed, millions, value_range
 from actbench.report.spelling import spelled
 
 GPTS = (GPT, MIXTURE)
@@ -103,8 +103,7 @@ class Claim:
         """Formats `estimate`, by default the pooled difference, with its confidence interval."""
         estimate = estimate or self.estimate
         digits = 1 if "score" in self.measure else 2 if "rank" in self.measure else 3
-        cell = with_interval(estimate.mean, estimate.interval(), digits, "+")
-        return at_most(cell, digits + 1)
+        return capped_cell(estimate, digits)
 
 
 def pool(experiments: Sequence[PairedExperiment]) -> Estimate:

@@ -5,7 +5,7 @@ from typing import NamedTuple
 import numpy as np
 import pandas as pd
 from costs import counts_of
-from study_tables import at_most, by_seed, changes_to_gelu, tested_alone, verdict
+from study_tables import by_seed, capped_cell, changes_to_gelu, tested_alone, verdict
 
 from actbench.analysis.rows import Comparison
 from actbench.report.numbers import difference_cell
@@ -53,9 +53,7 @@ def _rows(width: int, lengths: Lengths) -> str:
         comparison = tested_alone(losses, "raf", "gelu")
         cells = [str(width), f"{steps:,}", f"{tokens_per_parameter:g}", f"{losses['gelu'].mean():.3f}"]
         text += f"| {' | '.join([*cells, difference_cell(comparison), verdict(comparison)])} |\n"
-    return (
-        text + f"| {width} | long minus short | | | {at_most(difference_cell(lengths.change_with_length()), 4)} | |\n"
-    )
+    return text + f"| {width} | long minus short | | | {capped_cell(lengths.change_with_length(), 3)} | |\n"
 
 
 def as_array(curves: pd.DataFrame) -> np.ndarray:

@@ -7,11 +7,12 @@ from pathlib import Path
 import pandas as pd
 
 from actbench.analysis.compare import compare
+from actbench.analysis.estimates import Estimate
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.rows import LOSS, Comparison, Metric, Observation, Setup
 from actbench.analysis.verdicts import MARGIN, in_words
 from actbench.config.reading.resolve import read_chain
-from actbench.report.numbers import Rounded, difference_cell
+from actbench.report.numbers import difference_cell, digits_for, fixed
 from actbench.report.tables.by_task import task_table
 
 Scores = Mapping[str, Mapping[tuple[int, int], float]]  # by task, and then by (pre-training seed, fine-tuning seed)
@@ -163,8 +164,9 @@ def _language() -> str:
     return _pair_table(losses, pairs)
 
 
-def at_most(cell: str, digits: int) -> str:
-    """Rounds a formatted number or interval to at most `digits` decimals, to match the table's other cells."""
-    if isinstance(cell, Rounded) and cell.digits > digits:
-        return Rounded.of(cell.template, cell.numbers, cell.usual, digits, cell.sign)
-    return cell
+def capped_cell(estimate: Comparison | Estimate, digits: int) -> str:
+    """Formats a difference and its interval with `digits` decimals, or with one more if an end would look like zero."""
+    interval = estimate.interval if isinstance(estimate, Comparison) else estimate.interval()
+    assert estimate.mean is not None
+    show = fixed(min(digits_for(interval or [estimate.mean], digits), digits + 1), "+")
+    return show(estimate.mean) + (f" [{show(interval[0])}, {show(interval[1])}]" if interval else "")

@@ -53,14 +53,6 @@ def overall_verdict(judgements: Sequence[Judgement]) -> ClaimVerdict:
     return min((each.verdict for each in judgements), key=get_args(ClaimVerdict).index)
 
 
-def includes_paper_value(claim: Claim, comparison: Comparison | None) -> bool | None:
-    """Whether the confidence interval contains the published difference; None if the two are not comparable."""
-    if claim.published_points is None or comparison is None or not comparison.has_verdict or not comparison.interval:
-        return None
-    low, high = comparison.interval
-    return low <= claim.published_points <= high
-
-
 def _unjudged(model: str, why: str) -> Judgement:
     return Judgement(model, "cannot be judged", why)
 

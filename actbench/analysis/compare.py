@@ -1,4 +1,4 @@
-"""`compare` tests planned comparisons on observations. Every verdict of every command comes from here."""
+"""`compare` tests planned comparisons on observations. Every verdict on a difference comes from here."""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence

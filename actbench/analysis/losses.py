@@ -1,19 +1,15 @@
 """A run's logged losses, as curves against tokens, time or FLOPs."""
 
-from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from actbench.errors import BadInput, Problem
 from actbench.store import Run
-from actbench.store.rows import Row
 
 Array = NDArray[np.float64]
 Resource = Literal["tokens", "seconds", "flops"]
 LossKind = Literal["validation", "train"]
-Axis = Literal["step", "tokens", "seconds"]  # what a loss is logged against
 
 SMOOTHING_WINDOW = 1 / 20  # a fraction of the logged training losses; validation is not smoothed
 
@@ -25,25 +21,14 @@ class Curve(NamedTuple):
     loss: Array
 
 
-def curves_of(run: Run, kind: LossKind = "validation") -> dict[Resource, Curve]:
-    """Returns the run's loss curve against each resource. Training losses are smoothed.
-
-    Raises BadInput if the run logged no loss of this kind.
-    """
-    rows = run.metrics()
-    tokens, loss = logged_losses(rows, kind, "tokens")
-    seconds, _ = logged_losses(rows, kind, "seconds")
-    if not len(loss):
-        raise BadInput(Problem(f"run {run.id} logged no {kind} loss"))
-    loss = smoothed(loss) if kind == "train" else loss
-    flops = tokens * float(run.info["model"]["flops_per_token"])
-    return {"tokens": Curve(tokens, loss), "seconds": Curve(seconds, loss), "flops": Curve(flops, loss)}
-
-
-def logged_losses(rows: Iterable[Row], kind: LossKind, spent: Axis) -> Curve:
-    """Returns the losses of one kind among a run's metrics, against the key `spent`."""
-    points = [(row[spent], row["loss"]) for row in rows if row["kind"] == kind]
-    return Curve(*np.array(points, dtype=float).reshape(-1, 2).T)
+def loss_curve(run: Run, kind: LossKind, spent: Resource = "tokens") -> Curve:
+    """Returns the run's logged losses of one kind, which may be none. Training losses are smoothed."""
+    key: Literal["seconds", "tokens"] = "seconds" if spent == "seconds" else "tokens"
+    points = [(row[key], row["loss"]) for row in run.metrics() if row["kind"] == kind]
+    cost, loss = np.array(points, dtype=float).reshape(-1, 2).T
+    if spent == "flops":
+        cost = cost * run.info["model"]["flops_per_token"]
+    return Curve(cost, smoothed(loss) if kind == "train" and points else loss)
 
 
 def smoothed(loss: Array) -> Array:

@@ -6,7 +6,6 @@ and so is each mean over a suite of tasks (suites.py).
 
 import math
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from typing import Any
@@ -161,9 +160,11 @@ def _overfitting(run: Run) -> tuple[float, float]:
     epochs = (epochs_of(run) or 0) if run.is_finished else 0
     if epochs <= 1:
         return 0.0, 0.0
-    final, losses = run.summary["validation_loss"], []
-    with suppress(BadInput):  # the figure of the losses reports a damaged log
+    try:
         losses = [row["loss"] for row in run.metrics() if row["kind"] == "validation"]
+    except BadInput:
+        return math.nan, 0.0
+    final = run.summary["validation_loss"]
     training_loss = run.summary.get("train_loss") or final
     return final - min([final, *losses]), final - training_loss if epochs > MANY_EPOCHS else 0.0
 

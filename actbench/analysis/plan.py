@@ -1,6 +1,5 @@
 """What a study sets out to compare: its claims, its extra pairs and its controls, and when each was stated."""
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -9,7 +8,6 @@ from typing import Annotated, Literal, NamedTuple
 from pydantic import AwareDatetime, BeforeValidator, Field
 
 from actbench.analysis.quantities import BETTER, Quantity, main_quantity
-from actbench.analysis.suites import GLUE, PROBES, ZERO_SHOT
 from actbench.analysis.verdicts import MARGIN
 from actbench.config.section import NonNegativeFloat, Positive, Section, Several
 
@@ -63,8 +61,7 @@ class Claim(Section):
     [differ by layer](statistics.md#do-the-learned-functions-differ-by-layer), and takes no `against`, `task`,
     `direction` or `margin`"""
     paper: Annotated[str, BeforeValidator(_as_text)] = ""
-    """the published difference, as a number or in words; it is shown beside yours. For a score on one task, the report
-    says whether your confidence interval contains that number"""
+    """the published difference, as a number or in words; it is shown beside yours."""
 
     @property
     def quantity(self) -> Quantity:
@@ -75,16 +72,6 @@ class Claim(Section):
     def is_on_pretraining(self) -> bool:
         """Whether the claim can be judged from pre-training alone, without a downstream job."""
         return self.quantity == "loss" and self.task is None
-
-    @property
-    def published_points(self) -> float | None:
-        """The paper's difference in points, or None unless it is comparable with ours.
-
-        Only a score on one task is comparable: a loss depends on the tokenizer, and a mean on the choice of tasks.
-        """
-        figure = re.fullmatch(r"([+-]?\d*\.?\d+)( points?)?", self.paper.replace("\N{MINUS SIGN}", "-"))
-        is_one_score = self.quantity == "score" and self.task not in (GLUE, PROBES, ZERO_SHOT)
-        return float(figure[1]) if figure and is_one_score else None
 
     @property
     def expected_direction(self) -> Literal["lower", "higher"]:

@@ -61,7 +61,7 @@ def detects(control: Comparison) -> bool:
 
 
 def constant_answers(comparison: Comparison) -> str:
-    for each in _tested(comparison):
+    for each in _both_sides(comparison):
         if each.is_constant:
             task = each.task or each.setup.task
             return f"on {task}, a run of {each.activation} predicts the same answer for every example"
@@ -69,7 +69,7 @@ def constant_answers(comparison: Comparison) -> str:
 
 
 def trained_on_evaluation_data(comparison: Comparison) -> str:
-    for each in _tested(comparison):
+    for each in _both_sides(comparison):
         if each.overlap is None:
             return f"whether {each.activation} was trained on the evaluation data could not be checked"
         if each.overlap > MAX_OVERLAP_FRACTION:
@@ -78,7 +78,7 @@ def trained_on_evaluation_data(comparison: Comparison) -> str:
 
 
 def outdated_runs(comparison: Comparison) -> str:
-    for each in _tested(comparison):
+    for each in _both_sides(comparison):
         if each.outdated:
             trained = f"an earlier version of actbench trained {each.activation} with {each.outdated}"
             return f"{trained}, so it must be trained again"
@@ -102,7 +102,7 @@ def unequal_budgets(comparison: Comparison) -> str:
         if spent and baseline_spent:
             known[unit] = spent, baseline_spent
     seconds = known.pop("seconds", None)
-    are_all_timed = all(each.budget.seconds for each in _tested(comparison))
+    are_all_timed = all(each.budget.seconds for each in _both_sides(comparison))
     if not known or (seconds and are_all_timed and math.isclose(*seconds, rel_tol=TIME_TOLERANCE)):
         return ""
     unit, (spent, baseline_spent) = next(iter(known.items()))
@@ -114,7 +114,7 @@ def unequal_budgets(comparison: Comparison) -> str:
 
 
 def unequal_conditions(comparison: Comparison) -> str:
-    observations = _tested(comparison)
+    observations = _both_sides(comparison)
     for name in dict.fromkeys(name for each in observations for name in each.conditions):
         if len({each.conditions.get(name) for each in observations}) > 1:
             return f"the runs also differ in {name}"
@@ -138,6 +138,8 @@ def overfitted(comparison: Comparison) -> str:
     """Once runs overfit, the activation that memorises the corpus more slowly has the lower validation loss."""
     for side in filter(None, _sides(comparison)):
         rise, gap = fmean(each.loss_rise for each in side), fmean(each.loss_gap for each in side)
+        if math.isnan(rise):
+            return f"whether {side[0].activation} overfits could not be checked, because a run's log is damaged"
         if rise > MARGIN:
             sign = f"{rise:.2g} nats above its lowest value"
         elif gap > MAX_LOSS_GAP:
@@ -150,7 +152,7 @@ def overfitted(comparison: Comparison) -> str:
 
 def lr_at_edge_of_grid(comparison: Comparison) -> str:
     """At too low a learning rate, the activation that learns sooner wins, even if it would lose once both are tuned."""
-    for each in _tested(comparison):
+    for each in _both_sides(comparison):
         if each.lr_at_edge is not None:
             best = f"the best learning rate of {each.activation}, {each.lr_at_edge:g}, is at the edge of its grid"
             return f"{best}. Add learning rates beyond it"
@@ -204,7 +206,7 @@ def _sides(comparison: Comparison) -> tuple[list[Observation], list[Observation]
     return used(comparison.observations), used(comparison.baseline_observations)
 
 
-def _tested(comparison: Comparison) -> list[Observation]:
+def _both_sides(comparison: Comparison) -> list[Observation]:
     side, baseline = _sides(comparison)
     return side + baseline
 

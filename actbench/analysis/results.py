@@ -148,6 +148,7 @@ def compare_runs(
     runs = sorted(runs, key=lambda run: run.id)  # so that the results do not depend on their order
     grids = Grids(tuning_runs, chosen)
     observations = observe(runs, chosen, grids)
+    # Planning needs only the observations, so it uses the results before they have any comparisons.
     results = Results(observations, (), runs, baseline, plan, chosen, grids, shorter or {})
     controls = _controls(results)
     planned = []

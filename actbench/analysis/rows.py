@@ -79,13 +79,13 @@ class Observation:
     task: str = ""  # set only in a mean over tasks
     run: Run | None = None  # None for other trainers' logs and for the published record
 
-    budget: Budget = field(default_factory=Budget)
+    budget: Budget = field(default_factory=Budget)  # only for other trainers' logs: a cohort's runs share a budget
     parameters: int | None = None
     conditions: Mapping[str, Hashable] = field(default_factory=dict)  # must be equal in all runs; messages quote keys
     from_checkpoint: bool = False  # the model is a published checkpoint, and so has no pre-training seed
     has_biases: bool | None = None  # whether the linear layers of its feed-forward blocks have biases
     lr_at_edge: float | None = None  # its best learning rate, if that is the lowest or the highest one tried
-    loss_rise: float = 0.0  # on a repeated corpus: the final validation loss minus the lowest one
+    loss_rise: float = 0.0  # on a repeated corpus: the final validation loss minus the lowest one; NaN if unknown
     loss_gap: float = 0.0  # after many epochs: the final validation loss minus the training loss
     is_constant: bool = False  # it gives the same answer to every example
     overlap: float | None = 0.0  # the fraction of the evaluation data that it was trained on; None if unchecked

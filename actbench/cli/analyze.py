@@ -266,7 +266,7 @@ def _draw(analysis: Analysis, variants: dict[str, Variant], output: Path) -> lis
     from actbench.report.inspection import ANALYSES
 
     files = []
-    for suffix, (plot, _) in ANALYSES[analysis].figures.items():
+    for suffix, plot in ANALYSES[analysis].figures.items():
         files.append(output.with_stem(output.stem + suffix))
         plot(variants, variant_colours(variants.items()), files[-1])
     return files

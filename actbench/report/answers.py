@@ -88,12 +88,12 @@ def place(setup: Setup) -> str:
 
 def answers(results: Results) -> list[str]:
     """Returns the sentences that open a report: on added functions, and on the main results that no claim is about."""
-    added = added_comparisons(results)
-    main = []
-    for each in filter(is_main, results.comparisons):
+    compared = [each for each in results.comparisons if each.role != "control" and not each.is_early]
+    added, others = added_comparisons(results), []
+    for each in list(filter(is_main, compared)) or compared:
         if each not in added and not any(results.is_about(claim, each) for claim in results.plan.claims):
-            main.append(each)
-    return [*sentences(added), *sentences(main), *without_baseline(results)]
+            others.append(each)
+    return [*sentences(added), *sentences(others), *without_baseline(results)]
 
 
 def sentences(comparisons: Iterable[Comparison]) -> list[str]:
@@ -104,7 +104,7 @@ def sentences(comparisons: Iterable[Comparison]) -> list[str]:
             lines += [f"{place(setup)}, {sentence(each)}" for each in of_setup]
             continue
         for against, alike in grouped(of_setup, lambda each: each.against).items():
-            by_verdict = grouped(alike, lambda each: in_words(each.verdict))
+            by_verdict = grouped(alike, lambda each: in_words(each.verdict, each.is_below_margin))
             lists = [f"{word}: {join(each.activation for each in group)}" for word, group in sorted(by_verdict.items())]
             lines.append(f"{place(setup)}, against {against}, {'; '.join(lists)}.")
     return lines
@@ -179,7 +179,7 @@ def model_sizes(results: Results) -> str:
 def _amount(comparison: Comparison) -> str:
     assert comparison.mean is not None
     unit = comparison.setup.metric.unit
-    usual_digits = 1 if unit == "points" else wording_of(comparison.setup.metric).scale.digits
+    usual_digits = 1 if unit == "points" else wording_of(comparison.setup.metric).digits
     show = fixed(digits_for(comparison.interval or [comparison.mean], usual_digits), "+")
     amount = f"Δ = {show(comparison.mean)} {unit}".rstrip()
     if comparison.interval is None:

@@ -14,7 +14,7 @@ from actbench.analysis.labels import label, without_scale
 from actbench.analysis.results import Results
 from actbench.analysis.rows import Observation, finished, runs_of
 from actbench.config import Recipe
-from actbench.report.numbers import fixed, join, plural, value_range
+from actbench.report.numbers import join, plural
 from actbench.store import Run
 from actbench.store.schema import MANY_CUT
 
@@ -95,29 +95,19 @@ def _has_builtin_text(recipe: Recipe) -> bool:
 
 
 def _task_data(runs: Sequence[Run]) -> Iterator[str]:
-    """Yields caveats on synthetic, subsampled or truncated task data, and on epochs selected on the reported data."""
+    """Yields caveats on synthetic or subsampled task data, and on epochs selected on the reported data."""
     tuned = [run for run in runs if run.measure == "finetune"]
-    transfers = [run for run in runs if run.measure == "transfer"]
     zero_shot = [run for run in runs if run.measure == "zero-shot"]
 
-    sizes = [run.summary["train_examples"] for run in tuned if run.info["finetune"].get("train_size")]
-    if sizes:
-        yield f"Fine-tuning used a subset of {value_range(sizes, fixed(0))} training examples per task."
     stand_ins = _tasks(run for run in tuned if run.info["task"]["stand_in"])
     if stand_ins:
         yield (
             f"The data of {stand_ins} is a synthetic stand-in. The scores show that fine-tuning works, but "
             f"{INCOMPARABLE}. Chance level is an accuracy of 50% or a correlation of 0."
         )
-    subsets = _tasks(run for run in tuned + transfers if run.info["data"].get("subset"))
-    if subsets:
-        yield f"The data of {subsets} is a subset of the published set: scores {INCOMPARABLE}."
     subset_sizes = {_subset_size(run) for run in zero_shot if run.info["data"]["subset"]}
     if subset_sizes:
         yield f"Zero-shot scores on a subset of the published items {INCOMPARABLE}: {join(sorted(subset_sizes))}."
-    truncated = _tasks(run for run in zero_shot if run.summary.get("cut_items") or run.summary.get("cut_contexts"))
-    if truncated:
-        yield f"Some contexts of {truncated} exceed the model's context length, and were truncated on the left."
     official = _tasks(run for run in tuned if run.info["finetune"].get("protocol") == "official")
     if official:
         yield (

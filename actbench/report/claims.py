@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from actbench.analysis.claims import Judgement, includes_paper_value, judge, overall_verdict
+from actbench.analysis.claims import Judgement, judge, overall_verdict
 from actbench.analysis.plan import Change, Claim, Statement, changes, preregistered_at
 from actbench.analysis.reasons import detects
-from actbench.analysis.results import Results, run_of
+from actbench.analysis.results import Results
 from actbench.analysis.verdicts import ClaimVerdict, in_words
 from actbench.report.answers import place, sentence
-from actbench.report.numbers import difference_cell, digits_for, fixed, join, millions, p_value, plural, value_range
-from actbench.report.quantities import WORDINGS, tokens_per_parameter
+from actbench.report.numbers import difference_cell, digits_for, fixed, join, p_value, plural, value_range
+from actbench.report.quantities import WORDINGS
 from actbench.report.tables.table import Table, number, text
 
 NOT_PREREGISTERED = "No record says that the claim was stated before the runs."
@@ -42,22 +42,9 @@ class JudgedClaim:
             lines.append(f"The claim needs a difference of more than {self.claim.margin:g}.")
         if self.claim.paper:
             lines.append(f"Result in the paper: {self.claim.paper}.")
-        if self.stated_at:
-            lines.append(f"Stated on {self.stated_at.astimezone(UTC).date()}, before the first run was finished.")
-        return [*lines, *self.cautions]
-
-    @property
-    def cautions(self) -> list[str]:
-        """How the result relates to the paper's value, and whether the claim was stated too late."""
-        lines = []
-        for each in self.judgements:
-            includes = includes_paper_value(self.claim, each.comparison)
-            if includes is not None:
-                whose = f" of {each.model}" if len(self.judgements) > 1 else ""
-                lines.append(
-                    f"The confidence interval{whose} {'includes' if includes else 'excludes'} the paper's value."
-                )
-        return lines if self.stated_at else [*lines, NOT_PREREGISTERED]
+        if self.stated_at is None:
+            return [*lines, NOT_PREREGISTERED]
+        return [*lines, f"Stated on {self.stated_at.astimezone(UTC).date()}, before the first run was finished."]
 
     def facts(self) -> dict[str, object]:
         """Returns the claim and its verdict as JSON data."""
@@ -66,7 +53,7 @@ class JudgedClaim:
             "measure": self.claim.quantity,
             "direction": self.claim.expected_direction,
             "verdict": self.verdict,
-            "findings": [_facts(each, self.claim) for each in self.judgements],
+            "findings": [_facts(each) for each in self.judgements],
         }
 
 
@@ -77,41 +64,18 @@ def judged_claims(results: Results) -> list[JudgedClaim]:
 
 
 def claims_table(claims: Sequence[JudgedClaim]) -> Table:
-    """Returns a row for each claim: the paper's value, the measured value, the verdict, model size and steps."""
-    rows = []
-    numbers: dict[str, list[str]] = {}  # note -> the numbers of the claims that it is about
+    """Returns a row for each claim: the paper's value, the measured value and the verdict."""
+    rows, notes = [], []
     for position, each in enumerate(claims, start=1):
-        runs = [run_of(one.comparison.baseline_observations).pretraining for one in each.judgements if one.comparison]
-        runs = list(filter(tokens_per_parameter, runs))
-        rows.append(
-            {
-                "claim": f"{position}. {each.claim.text}" if len(claims) > 1 else each.claim.text,
-                "paper": each.claim.paper or None,
-                "ours": _amount(each),
-                "verdict": each.word,
-                "parameters": value_range([run.info["model"]["parameters"] for run in runs], millions)
-                if runs
-                else None,
-                "steps": value_range([run.summary["steps"] for run in runs]) if runs else None,
-            }
-        )
-        for note in (*(_in_words(one) for one in each.judgements if one.why), *each.cautions):
-            numbers.setdefault(note, []).append(str(position))
-    columns = [
-        text("claim"),
-        number("measured (95% CI)", "ours"),
-        text("verdict"),
-        number("parameters"),
-        number("steps"),
-    ]
+        claim = f"{position}. {each.claim.text}" if len(claims) > 1 else each.claim.text
+        rows.append({"claim": claim, "paper": each.claim.paper or None, "ours": _amount(each), "verdict": each.word})
+        notes += [_in_words(one) for one in each.judgements if one.why]
+        if each.stated_at is None:
+            notes.append(f"Claim {position}: {NOT_PREREGISTERED}" if len(claims) > 1 else NOT_PREREGISTERED)
+    columns = [text("claim"), number("measured (95% CI)", "ours"), text("verdict")]
     if any(each.claim.paper for each in claims):
         columns.insert(1, number("paper reports", "paper"))
-    notes = []
-    for note, of_note in numbers.items():
-        notes.append(
-            note if len(of_note) == len(claims) else f"Claim{'s' * (len(of_note) > 1)} {join(of_note)}: {note}"
-        )
-    return Table.of("claims", "Claims", columns, rows, notes)
+    return Table.of("claims", "Claims", columns, rows, dict.fromkeys(notes))
 
 
 def late_changes(statements: Sequence[Statement]) -> list[str]:
@@ -152,13 +116,13 @@ def _amount(judged: JudgedClaim) -> str | None:
     means = [each.mean for each in comparisons if each.mean is not None]
     if not means:
         return None
-    scale = WORDINGS[judged.claim.quantity].scale
+    digits, unit = WORDINGS[judged.claim.quantity].digits, comparisons[0].setup.metric.unit
     if len(comparisons) == 1:
-        return scale.with_unit(difference_cell(comparisons[0], scale.digits))
-    return scale.with_unit(value_range(means, fixed(digits_for(means, scale.digits), "+")))
+        return f"{difference_cell(comparisons[0], digits)} {unit}".rstrip()
+    return f"{value_range(means, fixed(digits_for(means, digits), '+'))} {unit}".rstrip()
 
 
-def _facts(judgement: Judgement, claim: Claim) -> dict[str, object]:
+def _facts(judgement: Judgement) -> dict[str, object]:
     comparison, control = judgement.comparison, None
     if comparison and (test := comparison.control):
         control = {"model": test.activation, "mean": test.mean, "interval": test.interval, "passed": detects(test)}
@@ -170,5 +134,4 @@ def _facts(judgement: Judgement, claim: Claim) -> dict[str, object]:
         "why": judgement.why,
         "share_between_layers": judgement.effect and judgement.effect.share,
         "control": control,
-        "holds_paper": includes_paper_value(claim, comparison),
     }

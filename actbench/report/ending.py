@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from actbench.analysis.cohorts import size_with_gelu
 from actbench.analysis.gain_retention import retentions
 from actbench.analysis.results import Results
 from actbench.analysis.rows import Comparison
@@ -11,7 +12,7 @@ from actbench.report.answers import added_comparisons, sentences, study_note, wi
 from actbench.report.caveats import missing_runs
 from actbench.report.claims import claims_table, judged_claims
 from actbench.report.evidence import evidence_table
-from actbench.report.numbers import join, value_range
+from actbench.report.numbers import join, millions, value_range
 from actbench.report.quantities import tokens_per_parameter
 from actbench.report.sizes import trend_sentences
 from actbench.report.tables.by_task import is_in_task_table, suite_tables
@@ -51,11 +52,12 @@ def _training_length(results: Results, retested: list[Comparison]) -> list[str]:
 
     The `retested` comparisons were made at two lengths, and have a sentence of their own.
     """
-    steps: dict[str, list[int]] = {}  # by model
+    steps: dict[str, list[int]] = {}  # by model, with its size
     for comparison in results.pretraining:
         run = results.first_run(comparison.setup)
         if comparison.pairs and tokens_per_parameter(run) and comparison not in retested:
-            steps.setdefault(comparison.setup.model, []).append(run.summary["steps"])
+            model = f"{comparison.setup.model} ({millions(size_with_gelu(run))} parameters)"
+            steps.setdefault(model, []).append(run.summary["steps"])
     if not steps:
         return []
     lengths = join(f"{value_range(of_model)} steps of {model}" for model, of_model in steps.items())

@@ -32,7 +32,6 @@ AUTOSCALED = ("cosine", "stable_rank", "effective_rank_of_random")  # other y ax
 SIDES: Final = ("inputs", "outputs")
 MATRICES = ("in", "gate", "out")  # in the order in which a block applies them
 MAX_HISTOGRAMS, MAX_MAPS = 12, 24  # the most layers (evenly spaced) and the most variants that a figure shows
-BAND = "Lines are means over seeds; bands span the lowest to the highest seed."
 
 
 class Analysis(NamedTuple):
@@ -43,7 +42,7 @@ class Analysis(NamedTuple):
     columns: Sequence[Column]
     note: str
     panels: Mapping[str, str]  # the quantities that `plot_by_depth` draws, with their titles
-    figures: Mapping[str, tuple[Callable[[Variants, Colours, Path], None], str]]  # file suffix -> (plot, caption)
+    figures: Mapping[str, Callable[[Variants, Colours, Path], None]]  # by the suffix of the file name
 
 
 def variants_by_model_name(analyses: Iterable[Run], model_names: Mapping[str, str]) -> dict[str, Variant]:
@@ -266,7 +265,7 @@ RANK = Analysis(
         "share_above_1_percent": "fraction above 1%",
         "stable_rank": "stable rank",
     },
-    {"": (plot_by_depth, BAND)},
+    {"": plot_by_depth},
 )
 SIMILARITY = Analysis(
     "Similarity of hidden states between layers",
@@ -274,13 +273,7 @@ SIMILARITY = Analysis(
     [number("cosine of input and output", "cosine", mean_and_sd(4))],
     "Cosine similarity between a block's input and output, averaged over all tokens.",
     {"cosine": "cosine"},
-    {
-        "": (
-            plot_similarity,
-            "Cosine similarity of a token's hidden states at two depths; 0 is the first block's input.",
-        ),
-        "-adjacent": (plot_by_depth, f"Cosine similarity between each block's input and output. {BAND}"),
-    },
+    {"": plot_similarity, "-adjacent": plot_by_depth},
 )
 ACTIVITY = Analysis(
     "Activation statistics",
@@ -304,10 +297,7 @@ ACTIVITY = Analysis(
         "zero_share": "share of outputs of 0",
         "gradient_norm": "gradient norm, block",
     },
-    {
-        "": (plot_by_depth, BAND),
-        "-histograms": (plot_histograms, "Histograms of each activation's inputs and outputs; means over seeds."),
-    },
+    {"": plot_by_depth, "-histograms": plot_histograms},
 )
 UNITS = Analysis(
     "Active neurons and max activation",
@@ -322,7 +312,7 @@ UNITS = Analysis(
     "perplexity rises by 1% (CETT). Max activation: the largest magnitude in the down projection's input. Over "
     "layers, it is the maximum, not the mean.",
     {"share_needed": "share of active neurons", "largest_input": "max activation"},
-    {"": (plot_by_depth, BAND)},
+    {"": plot_by_depth},
 )
 ANALYSES = {"rank": RANK, "similarity": SIMILARITY, "activity": ACTIVITY, "units": UNITS}
 

@@ -1,6 +1,6 @@
 """Writes the methods paragraph of a paper from the runs, as Markdown and as LaTeX.
 
-Its account of the statistical tests is read from the comparisons, so it cannot disagree with the tables.
+Its account of the statistical tests is read from the comparisons.
 """
 
 import math
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from actbench.analysis.cohorts import grouped, size_with_gelu
 from actbench.analysis.observe import epochs_of
 from actbench.analysis.results import Results
-from actbench.analysis.rows import Comparison, finished
+from actbench.analysis.rows import finished
 from actbench.analysis.tuning import is_extrapolated
 from actbench.config.optimizer import COEFFICIENT_LR_KEY, LR_KEY
 from actbench.config.placement import has_custom_block, short_name
@@ -115,7 +115,8 @@ def methods(results: Results) -> Methods | None:
         *_coefficients(models),
         *_initial_values(models),
         *_downstream(results),
-        *_tests(results.comparisons),
+        _pairing([model.first for model in models]),
+        *_tests(results),
     ]
     return Methods([*_activations(results, models), *(f" {sentence}" for sentence in sentences)])
 
@@ -325,25 +326,34 @@ def _downstream(results: Results) -> Iterator[str]:
         yield "Scores are averaged within each pre-training seed before they are tested."
 
 
-def _tests(comparisons: Sequence[Comparison]) -> Iterator[str]:
+def _pairing(runs: Sequence[Run]) -> str:
+    batches, weights = "see the same batches", "their weights of the same shape are initialised identically"
+    if any(run.recipe.budget.minutes for run in runs):
+        batches += " until their time is up"
+    if any(run.info["recipe"]["model"].get("ffn_in_std") == "as_released" for run in runs):
+        weights += ", except for the smaller input weights of a rational function, as in RAFT's code"
+    return f"Runs with the same seed {batches}, and {weights}."
+
+
+def _tests(results: Results) -> Iterator[str]:
     """Describes the tests that were made, and their correction for multiple comparisons."""
-    compared = [each for each in comparisons if each.role != "control"]
+    compared = [each for each in results.comparisons if each.role != "control"]
     tested = [each for each in compared if each.has_verdict]
     if tested:
-        yield (
-            f"We test the differences at the end of training with two-sided paired t-tests over "
-            f"{value_range([each.pairs for each in tested])} seeds, at the 5% level. Runs with the same seed see the "
-            "same batches, and their weights of the same shape are initialised identically."
-        )
-    for claim, *_ in grouped([each for each in tested if each.is_preregistered], lambda each: each.family).values():
-        correction = (
-            f"with Holm's correction for its {claim.tests} comparisons" if claim.tests > 1 else "without correction"
-        )
-        subject = f"the {measured(claim.setup)} of {spelled(claim.activation)}"
-        yield f"Our hypothesis on {subject} was stated before the runs, and is tested {correction}."
+        n_seeds = value_range([each.pairs for each in tested])
+        yield f"We test the final differences with two-sided paired t-tests over {n_seeds} seeds, at the 5% level."
+    if any(each.verdict == "level" or each.is_below_margin for each in tested):
+        yield f"A loss difference is negligible if its confidence interval is within ±{results.plan.margin:g} nats."
+    for first, *_ in grouped([each for each in tested if each.is_preregistered], lambda each: each.family).values():
+        how = f"with Holm's correction for its {first.tests} comparisons" if first.tests > 1 else "without correction"
+        subject = f"the {measured(first.setup)} of {spelled(first.activation)}"
+        yield f"Our hypothesis on {subject} was stated before the runs, and is tested {how}."
+    if any(claim.margin for claim in results.plan.claims):
+        yield "A hypothesis with a margin is tested against it, with Bonferroni's correction instead of Holm's."
     if sizes := [each.tests for each in tested if each.tests > 1 and not each.is_preregistered]:
         others = "other " if any(each.is_preregistered for each in tested) else ""
-        yield f"The {others}tests have Holm's correction within each model and metric ({value_range(sizes)} tests)."
+        family = "model, metric and scale" if len({each.scale for each in tested}) > 1 else "model and metric"
+        yield f"The {others}tests have Holm's correction within each {family} ({value_range(sizes)} tests)."
     if any(each.tests > 1 for each in tested):
         yield "The 95% confidence intervals are widened to agree with the corrected tests."
     if n_withheld := len(compared) - len(tested):

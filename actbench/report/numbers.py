@@ -5,33 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Sequence
 from statistics import fmean, stdev
-from typing import TYPE_CHECKING, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 if TYPE_CHECKING:
     from actbench.analysis.rows import Comparison
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
 SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more than MAX_DIGITS decimals is rounding error, shown as zero
-MORE_DIGITS = 3  # the most decimals that a whole column gains because one of its values is small
-
-
-class NumberFormat(NamedTuple):
-    """The unit, precision and better direction of one kind of result."""
-
-    unit: str
-    digits: int  # in tables; sentences and figures have one fewer
-    better: int  # +1 if higher is better, -1 if lower is better, 0 if neither
-
-    def with_unit(self, amount: str) -> str:
-        return f"{amount} {self.unit}".rstrip()
-
-
-LOSS, SCORE = NumberFormat("nats", 4, -1), NumberFormat("points", 2, +1)
-
-
-def scale_of(task: str | None) -> NumberFormat:
-    """Returns the format of scores if there is a task, and otherwise the format of losses."""
-    return LOSS if task is None else SCORE
 
 
 def digits_for(values: Iterable[float], usual: int) -> int:
@@ -60,28 +40,6 @@ def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
     return show
 
 
-class Rounded(str):
-    """Formatted numbers that keep their values, so that a column can reformat them with equal decimals.
-
-    `usual` is the default number of decimals. `digits` is the number shown, which is larger if the numbers are small.
-    """
-
-    template: str  # as in "{} ± {}"
-    numbers: tuple[float, ...]
-    usual: int
-    digits: int
-    sign: str
-
-    @classmethod
-    def of(cls, template: str, numbers: Sequence[float], usual: int, digits: int, sign: str = "") -> Rounded:
-        text = cls(template.format(*map(fixed(digits, sign), numbers)))
-        vars(text).update(template=template, numbers=tuple(numbers), usual=usual, digits=digits, sign=sign)
-        return text
-
-    def __str__(self) -> str:
-        return self  # keeps the subclass when a column formats the cell with `str`
-
-
 class Bold(str):
     """A cell that is shown in bold, because it is the best of its column."""
 
@@ -98,26 +56,9 @@ def digits_of_width(width: float) -> int:
     return min(MAX_DIGITS, max(0, -exponent + (width < 3 * 10**exponent)))
 
 
-def with_equal_digits(column: Sequence[str]) -> list[str]:
-    """Reformats a column so that all numbers of one kind have the same number of decimals.
-
-    That number is the largest that any cell needs, but at most MORE_DIGITS more than usual.
-    """
-    digits: dict[int, int] = {}  # keyed by `usual`, which differs between losses and scores
-    for cell in column:
-        if isinstance(cell, Rounded):
-            digits[cell.usual] = max(digits.get(cell.usual, 0), min(cell.digits, cell.usual + MORE_DIGITS))
-    cells = []
-    for cell in column:
-        if isinstance(cell, Rounded):
-            cell = Rounded.of(cell.template, cell.numbers, cell.usual, digits[cell.usual], cell.sign)
-        cells.append(cell)
-    return cells
-
-
 def significant(value: float, digits: int, sign: str = "") -> str:
     """Formats a number with `digits` decimals, or with more if it would otherwise look like zero."""
-    return Rounded.of("{}", [value], digits, digits_for([value], digits), sign)
+    return fixed(digits_for([value], digits), sign)(value)
 
 
 class MeanSd(TypedDict):
@@ -136,7 +77,7 @@ def mean_and_sd(digits: int, factor: float = 1) -> Callable[[MeanSd], str]:
 
     def show(spread: MeanSd) -> str:
         values = [factor * value for value in (spread["mean"], spread["sd"]) if value is not None]
-        return Rounded.of(" ± ".join(["{}"] * len(values)), values, digits, digits_for(values, digits))
+        return " ± ".join(map(fixed(digits_for(values, digits)), values))
 
     return show
 
@@ -148,13 +89,11 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
     if ends is None:
         return significant(value, digits, sign)
     # The interval sets the decimals: a mean near zero in a wide interval is not precise enough to need more.
-    return Rounded.of("{} [{}, {}]", [value, *ends], digits, digits_for(ends, digits), sign)
+    return "{} [{}, {}]".format(*map(fixed(digits_for(ends, digits), sign), (value, *ends)))
 
 
-def difference_cell(difference: Comparison | None, digits: int = 3) -> str:
+def difference_cell(difference: Comparison, digits: int = 3) -> str:
     """Formats a comparison's difference with its corrected interval, as in "−0.021 [−0.031, −0.011]"."""
-    if difference is None:
-        return NOTHING
     return with_interval(difference.mean, difference.interval, digits, "+")
 
 

@@ -4,50 +4,48 @@ from typing import NamedTuple
 
 from actbench.analysis.rows import Metric, Setup
 from actbench.analysis.suites import TITLES
-from actbench.report.numbers import LOSS, SCORE, NumberFormat
 from actbench.store import Run
 
 
 class Wording(NamedTuple):
-    """A quantity's name in a sentence (`noun`), its name in a table's title, its number format and its definition."""
+    """A quantity's name in a sentence (`noun`), its name in a table's title, its decimals and its definition."""
 
     noun: str
     title: str
-    scale: NumberFormat
+    digits: int  # in tables; sentences and figures have one fewer
     definition: str = ""
 
 
-RANK = NumberFormat("", 3, 0)
 OF_RANK = "The effective rank (Roy & Vetterli 2007) is averaged over the layers, and is not corrected for shape."
 WORDINGS: dict[str, Wording] = {
-    "loss": Wording("loss", "loss in nats; lower is better", LOSS),
-    "score": Wording("score", "scores in percent", SCORE),
+    "loss": Wording("loss", "loss in nats; lower is better", 4),
+    "score": Wording("score", "scores in percent", 2),
     "bits_per_byte": Wording(
         "loss in bits per byte",
         "bits per byte; lower is better",
-        NumberFormat("bpb", 4, -1),
+        4,
         "Bits per byte measure the loss on the correct answer only, not whether the model would choose that answer.",
     ),
-    "rank_up": Wording("rank of the up matrices", "effective rank of the up matrices", RANK, OF_RANK),
-    "rank_down": Wording("rank of the down matrices", "effective rank of the down matrices", RANK, OF_RANK),
+    "rank_up": Wording("rank of the up matrices", "effective rank of the up matrices", 3, OF_RANK),
+    "rank_down": Wording("rank of the down matrices", "effective rank of the down matrices", 3, OF_RANK),
     "similarity": Wording(
         "similarity of layers",
         "similarity of layers",
-        NumberFormat("", 4, 0),
+        4,
         "The cosine similarity of a token's hidden states at two layers is averaged over tokens and all pairs of "
         "layers.",
     ),
     "units_needed": Wording(
         "share of active neurons",
         "active neurons, in percent",
-        NumberFormat("points", 2, 0),
+        2,
         "Keeping only this share of each token's neurons raises perplexity by 1% (CETT). Gated blocks have fewer "
         "neurons in total.",
     ),
     "largest_input": Wording(
         "max activation",
         "max activation (the down projection's input)",
-        NumberFormat("", 2, 0),
+        2,
         "The max activation is the largest magnitude in the input of any down projection. It grows with the number of "
         "tokens evaluated.",
     ),
@@ -56,7 +54,7 @@ WORDINGS: dict[str, Wording] = {
 
 def wording_of(metric: Metric) -> Wording:
     """Returns the wording of one of our metrics, or a plain one for a metric of another trainer."""
-    return WORDINGS.get(metric.name) or Wording(metric.name, metric.name, NumberFormat(metric.unit, LOSS.digits, 0))
+    return WORDINGS.get(metric.name) or Wording(metric.name, metric.name, 4)
 
 
 def measured(setup: Setup) -> str:

@@ -13,7 +13,6 @@ from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
 from actbench.analysis.results import Results
 from actbench.analysis.sizes import size_trends
-from actbench.config.optimizer import LR_KEY
 from actbench.config.placement import has_custom_block
 from actbench.errors import BadInput
 from actbench.report import evidence, sizes
@@ -22,7 +21,7 @@ from actbench.report.approximation import approximation_tables, plot_approximati
 from actbench.report.figures import tuning
 from actbench.report.figures.activations import plot_shapes
 from actbench.report.figures.coefficients import coefficients_table, trajectories
-from actbench.report.figures.colours import activation_colours, variant_colours
+from actbench.report.figures.colours import activation_colours
 from actbench.report.figures.differences import plot_differences
 from actbench.report.figures.drawing import also_as_pdf
 from actbench.report.figures.evidence import plot_evidence
@@ -31,7 +30,7 @@ from actbench.report.inspection import ANALYSES, analysis_table
 from actbench.report.tables.by_task import suite_tables
 from actbench.report.tables.comparisons import differences_table, main_table
 from actbench.report.tables.runs import runs_table
-from actbench.report.tables.setup import setup_tables, tuning_table
+from actbench.report.tables.setup import setup_tables
 from actbench.report.tables.table import Table
 from actbench.store import Run
 
@@ -43,16 +42,13 @@ LEARNED = "Solid: each layer's function after training; dotted: before. From the
 
 @dataclass(frozen=True)
 class Picture:
-    """A figure of the report, stored as a file under figures/. If it could not be drawn, `problem` says why.
-
-    If `detail` is true, the page shows the figure collapsed.
-    """
+    """A figure of the report, stored as a file under figures/. If it could not be drawn, `problem` says why."""
 
     file: str
     title: str
     caption: str
     problem: str = ""
-    detail: bool = False
+    detail = False  # unlike a table, it is never collapsed
 
 
 class Section(NamedTuple):
@@ -65,13 +61,11 @@ class Section(NamedTuple):
 
 def sections(results: Results, folder: Path, fitted: StoredFits | None) -> list[Section]:
     """Returns the sections that have a table or a figure, and draws the figures into `folder`."""
-    tuned_keys = [key for key in results.chosen if "." in key]
-    tried = [] if tuned_keys == [LR_KEY] else [tuning_table(results)]  # the figure shows a grid of learning rates
     contents = {
         ("results", "Results"): _results(results, folder),
         ("training", "Training"): _training(results, folder),
-        ("analyses", "Analyses"): [*_analyses(results, folder), *_approximation(fitted, folder)],
-        ("methods", "Methods"): [*setup_tables(results), *tried, runs_table(results)],
+        ("analyses", "Analyses"): [*_analyses(results), *_approximation(fitted, folder)],
+        ("methods", "Methods"): [*setup_tables(results), runs_table(results)],
     }
     with_items = []
     for (name, heading), items in contents.items():
@@ -158,24 +152,16 @@ def _plot_learned(learnable: dict[str, list[Run]], path: Path) -> None:
     plot_shapes([replace(curves_of_runs(learnable[title][:1])[0], label=title) for title in titles[:MAX_LEARNED]], path)
 
 
-def _analyses(results: Results, folder: Path) -> Iterator[Table | Picture]:
-    """Yields a table of means over layers, and the figures by layer, for each analysis and corpus."""
+def _analyses(results: Results) -> Iterator[Table | Picture]:
+    """Yields a table of means over layers for each analysis and corpus. `actbench analyze` draws them by layer."""
     finished = [run for run in results.runs if run.kind == ANALYSIS and run.is_finished]
     groups = grouped(finished, lambda run: (run.info["analysis"]["name"], run.info["data"].get("text") or ""))
-    ordered = sorted(groups, key=lambda key: (list(ANALYSES).index(key[0]), key[1]))
-    for number, (kind, text) in enumerate(ordered, start=1):
-        name = f"analysis-{number}-{kind}"
-        title = f"{ANALYSES[kind].title} on {text}" if text else ANALYSES[kind].title
+    for number, (kind, text) in enumerate(sorted(groups), start=1):
         try:
-            variants = named_variants(cohorts(groups[kind, text], results.chosen))
-            yield replace(analysis_table(variants, by_layer=False), name=name, detail=True)
+            table = analysis_table(named_variants(cohorts(groups[kind, text], results.chosen)), by_layer=False)
+            yield replace(table, name=f"analysis-{number}-{kind}", detail=True)
         except BadInput as error:
-            yield Picture(f"figures/{name}.svg", title, "", problem=f"Not drawn: {error}", detail=True)
-            continue
-        colour_of = variant_colours(variants.items())
-        for suffix, (function, caption) in ANALYSES[kind].figures.items():
-            plot = partial(function, variants, colour_of)
-            yield replace(draw(folder, name + suffix, title + suffix.replace("-", ", "), caption, plot), detail=True)
+            yield Picture("", ANALYSES[kind].title, "", problem=f"Not shown: {error}")
 
 
 def _approximation(fitted: StoredFits | None, folder: Path) -> Iterator[Table | Picture]:

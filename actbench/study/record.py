@@ -31,7 +31,7 @@ class StudyRecord:
     Runs are given by their ids, and some may not have started yet. Paths are relative to the study's folder.
     """
 
-    text: StudyPlan
+    text: StudyPlan  # this name is a key of the stored file
     baseline: str
     baselines: dict[str, str]
     chosen: tuple[str, ...]  # the keys that a grid search tunes

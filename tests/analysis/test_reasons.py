@@ -186,3 +186,12 @@ def test_an_unfinished_study_judges_only_complete_comparisons_and_corrects_for_t
     raf, silu = compare_runs(runs, "gelu", StudyPlan(planned_runs=tuple(planned), not_begun=8)).comparisons
     assert raf.verdict == "better" and raf.tests >= 3
     assert (silu.verdict, silu.reason) == ("too few seeds", "only 4 of its 6 planned seeds are finished")
+
+
+def test_a_damaged_log_of_a_repeated_corpus_leaves_no_verdict(tmp_path):
+    runs = fake_runs.pairs(tmp_path, **SMALL)
+    for run in runs:
+        run.info["data"]["splits"] = {"train": {"tokens": run.summary["tokens"] / 2}}
+    assert verdicts(runs) == ["better"]
+    (runs[0].folder / "metrics.jsonl").write_text("damaged\n{}\n")
+    assert verdicts(runs) == ["no verdict"]

@@ -125,7 +125,7 @@ def test_tables_of_a_study_and_a_trial(shown, study_file, tiny_recipe, monkeypat
     experiments = [experiment("gpt.yaml", ["gelu", "silu"], seeds=range(6))]
     path = study_file(experiments=experiments, claim=claim.model_dump(exclude_defaults=True))
     differences, claims = shown("study", "run", path).split("\nClaims\n")
-    assert "verdict" in differences and re.search(r"\] nats +\w+ +[\d.]+ M +2\n", claims)
+    assert "verdict" in differences and re.search(r"\] nats +\w+\n", claims)
     for words in (["plan"], ["status"], ["status", "--watch"]):
         shown("study", *words, path)
     shown("try", "silu", "--against", "gelu", "--recipe", recipe, "--seeds", 2)

@@ -120,11 +120,10 @@ def test_a_study_analyses_its_models_once_and_reports_means_over_layers_and_seed
     assert carry_out(path).finished == 2 * 3
     runs, report = list_runs(tmp_path / "runs"), tmp_path / "runs" / "small"
     tables = json.loads((report / "tables.json").read_text())["tables"]
-    (_, out), (activity,) = (table["rows"] for table in tables if "means over layers" in table["title"])
+    (activity,), (_, out) = (table["rows"] for table in tables if "means over layers" in table["title"])
     ranks = [run.read(FINDINGS, dict)["slots"] for run in runs if run.id in out["runs"]]
     expected = np.mean([seed[f"layers.{i}"]["out"]["stable_rank"] for seed in ranks for i in (0, 1)])
     assert out["stable_rank"]["mean"] == pytest.approx(expected) and activity["seeds"] == 2
-    assert len(list(report.glob("figures/analysis-*.svg"))) == 1 + 2
     assert plan_analysis(runs[0], "activity", None, report.parent, sequences=4).run in runs
     assert plan_analysis(runs[0], "activity", None, report.parent, sequences=5).run not in runs
 

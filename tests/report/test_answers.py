@@ -64,6 +64,9 @@ def test_few_activations_get_a_sentence_each_and_many_are_listed_by_verdict(tmp_
     assert answers(compare_runs(runs + more, "gelu")) == [
         "In bert-nano, against gelu, better: relu and silu; inconclusive: mish; too few seeds: raf."
     ]
+    assert (
+        "better (by less than the margin): relu" in answers(compare_runs(runs + more, "gelu", StudyPlan(margin=1)))[0]
+    )
     assert answers(compare_runs(runs[:1], "gelu")) == ["Only the baseline was run: there is nothing to compare."]
     assert "no comparison is possible for mish (no finished run" in answers(compare_runs(runs[6:7], "gelu"))[0]
 
@@ -92,7 +95,7 @@ def test_each_limitation_has_its_caveat(tmp_path):
     text = caveats_on([*runs, fake_runs.pretrain(tmp_path, "relu", finished=False)])
     for expected in (
         *("exclude 1 run (1 interrupted)", "small-scale results", "not a general pre-training corpus"),
-        *("sst2 is a synthetic stand-in", "a subset of 300 training examples", "differ in processor"),
+        *("sst2 is a synthetic stand-in", "differ in processor"),
     ):
         assert text.count(expected) == 1, expected
     real = [fake_runs.finetune(tmp_path, parent, "rte", stand_in=False) for parent in runs[:2] + runs[3:4]]
@@ -131,3 +134,9 @@ def test_a_caveat_names_the_functions_whose_outputs_alone_were_matched(tmp_path)
         run.info["recipe"]["model"]["activation_scale"] = "matched"
         run.info["recipe"]["model"]["activation"]["matched_scale"] = {"input": k, "output": 0.5}
     assert "rescaled only the outputs of poly_relu. " in caveats_on(runs)
+
+
+def test_without_a_loss_or_a_mean_the_report_opens_with_its_only_task(tmp_path):
+    runs = [fake_runs.finetune(tmp_path, parent) for parent in pairs(tmp_path, seeds=2)]
+    (sentence,) = answers(compare_runs(runs, "gelu"))
+    assert sentence.startswith("In bert-nano, by the score on sst2, raf")

@@ -60,8 +60,8 @@ def drawn(monkeypatch):
     return collected(monkeypatch, "figures.losses")
 
 
-@pytest.mark.parametrize(("steps", "dots"), [(60, [3]), (200, [])])
-def test_a_few_validations_are_dots_beside_the_curve_of_the_training_loss(drawn, tmp_path, steps, dots):
+@pytest.mark.parametrize(("steps", "dots"), [(60, [3]), (200, [9])])
+def test_validations_are_dots_beside_the_curve_of_the_training_loss(drawn, tmp_path, steps, dots):
     runs = [fake_runs.pretrain(tmp_path, "gelu", seed, steps=steps) for seed in range(2)]
     plot_curves(runs, tmp_path / "c.svg")
     for panel in drawn:  # against time, the seeds validate at different points
@@ -234,7 +234,7 @@ def test_a_mean_curve_ends_at_the_mean_final_loss_on_any_axis(drawn, tmp_path, x
     fake_runs.over_seeds(tmp_path, {"gelu": [5.0, 5.1, 5.5], "relu": [9.0]}, layers=1)
     command("plot", "curves", "--runs", tmp_path, "--where", "activation=gelu", "--x", x, "-o", tmp_path / "c.svg")
     (panel,) = drawn
-    last_x, last_loss = max(panel.lines, key=lambda line: line.get_linewidth()).get_xydata()[-1]
+    last_x, last_loss = panel.lines[-1].get_xydata()[-1]
     assert len({line.get_color() for line in panel.lines}) == 1 and last_loss == pytest.approx(5.2)
     assert math.log10(end / last_x) / 3 == pytest.approx(round(math.log10(end / last_x) / 3)), "in any unit"
 

@@ -198,13 +198,6 @@ def test_a_part_of_a_study_keeps_its_control_and_its_follow_ups(tmp_path, tiny_r
         assert {(node.model, len(node.follow_ups)) for node in nodes} == {("whole", 2), ("quarter", 2)}
 
 
-def test_only_a_single_tasks_score_is_held_against_the_paper(results):
-    assert "interval includes the paper's value." in said(results, task="sciq", paper=1.1)
-    assert "interval excludes the paper's value." in said(results, task="sciq", paper=-1.1)
-    for keys in ({}, {"task": "zero-shot"}, {"task": "sciq", "measure": "bits_per_byte"}):
-        assert "paper's value" not in said(results, paper=1.1, **keys)
-
-
 def test_ranks_get_a_verdict_only_between_matrices_of_one_shape(results):
     rank = {"measure": "rank_up", "direction": "higher"}
     assert [on(results, **rank, against=rival).verdict for rival in (None, "gelu")] == [

@@ -13,7 +13,7 @@ from scipy import stats
 
 from actbench.activations import get
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.plan import StudyPlan
+from actbench.analysis.plan import Claim, StudyPlan
 from actbench.analysis.results import compare_runs
 from actbench.report.methods import Formula, Methods, methods
 from actbench.report.numbers import NOTHING, Bold
@@ -244,3 +244,19 @@ def test_the_three_parts_compile_with_any_note(runs, grids, tmp_path):
     reported(tmp_path, runs, StudyPlan(note=note), chosen=RATE, tuning_runs=grids)
     parts = [rf"\input{{{name}}}" for name in ("methods", "tables/main", "tables/setup")]
     assert_compiles(tmp_path, "amsmath,booktabs,graphicx", *parts)
+
+
+def test_the_methods_name_margins_scales_and_what_weakens_the_pairing(tmp_path):
+    losses = {name: [5 + noise / 10 for noise in NOISE] for name in ("relu", "silu", "poly_relu")}
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 6, **losses}, recipe={"budget": {"minutes": 1.0}}, **SMALL)
+    for run in runs[-6:]:
+        run.info["recipe"]["model"]["activation_scale"] = "matched"
+        run.info["recipe"]["model"]["activation"]["matched_scale"] = {"input": 1.5, "output": 0.5}
+    runs.append(fake_runs.pretrain(tmp_path, name="released", **SMALL))
+    runs.append(fake_runs.pretrain(tmp_path, "raf", name="released", **SMALL))
+    for run in runs[-2:]:
+        run.info["recipe"]["model"]["ffn_in_std"] = "as_released"
+    plan = StudyPlan(claims=(Claim(text="ReLU wins.", activation="relu", margin=0.01),))
+    text = methods(compare_runs(runs, "gelu", plan)).to_markdown()
+    expected = ["until their time is up", "as in RAFT's code", "±0.005 nats", "Bonferroni", "model, metric and scale"]
+    assert [words for words in expected if words not in text] == []

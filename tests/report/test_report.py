@@ -153,6 +153,6 @@ def test_runs_with_their_own_rates_are_one_model(tmp_path):
     runs = [fake_runs.pretrain(tmp_path, name, recipe={"optimizer": {"lr": lr}}) for name, lr in rates.items()]
     runs += [fake_runs.similarity(tmp_path, run) for run in runs[:2]]
     reported(tmp_path, runs, TEXT, chosen=["optimizer.lr"])
-    assert len([*tmp_path.glob("figures/*adjacent*.svg")]) == 1
+    assert len([*tmp_path.glob("tables/analysis-*.csv")]) == 1
     rows = csv.DictReader((tmp_path / "tables/main.csv").read_text(encoding="utf-8").splitlines())
     assert {row["activation"]: float(row["lr"]) for row in rows} == rates

@@ -17,13 +17,6 @@ def table(name, value=1.5, **more):
     return Table.of("name", "A title", columns, rows, ["A note with 5 %."])
 
 
-def test_a_column_of_latex_has_one_number_of_digits_and_no_negative_zero():
-    columns = [number("loss", show=lambda ends: with_interval(sum(ends) / 2, ends, 3, "+"))]
-    rows = [{"loss": ends} for ends in [(-0.02, -0.01), (-0.01, -0.0004), (-1e-9, 0.1)]]
-    numbers = re.findall(r"(\$-\$|\+)?0\.(\d+)", Table.of("name", "A title", columns, rows).to_latex())
-    assert len(numbers) == 9 and {len(digits) for _, digits in numbers} == {6} and ("$-$", "000000") not in numbers
-
-
 def test_latex_has_the_rules_of_booktabs_and_escapes_cells():
     lines = [line.strip() for line in table("[1, 2]").to_latex().splitlines()]
     rules = [lines.index(rf"\{rule}") for rule in ("toprule", "midrule", "bottomrule")]

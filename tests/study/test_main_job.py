@@ -93,7 +93,7 @@ def test_the_ending_says_how_much_of_the_early_lead_is_left_and_doubts_only_the_
         "After the 40 steps of bert-findings, 5% of that gain remains (95% CI −32% to 25%)."
     )
     assert ending.count(measured) == 1 and measured in ending.partition("Your runs beside")[2]
-    assert "Measured after 20 steps of gpt-findings. An early gain may fade" in ending
+    assert "Measured after 20 steps of gpt-findings (0.43 M parameters). An early gain may fade" in ending
     assert "of that gain remains" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
 
 
@@ -103,11 +103,9 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
     lines = capsys.readouterr().out.splitlines()[-23:]
     screen = " ".join(" ".join(lines).split())
     assert max(map(len, lines)) <= 80
-    assert (
-        "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported 0.43 M 20" in screen
-    )
-    assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20 Your runs beside ours" in screen
-    assert "Measured after 20 steps of gpt-findings. An early gain may fade" in screen
+    assert "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported" in screen
+    assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted Your runs beside ours" in screen
+    assert "Measured after 20 steps of gpt-findings (0.43 M parameters). An early gain may fade" in screen
     assert "PolyReLU−SwiGLU +0.030 [+0.019, +0.041]" in screen
     assert screen.count("RAF−GELU") == 1 and "RAF−GELU −0.002 [−0.013, +0.009]" in screen
     largest = next(each.models[-1] for each in our_evidence() if each.activation == "poly_relu")

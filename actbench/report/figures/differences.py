@@ -63,7 +63,7 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
     dots = [Dot(baseline, 0.0, (0.0, 0.0), True, "baseline")]
     for each in comparisons:
         assert each.mean is not None
-        text = significant(each.mean, wording_of(metric).scale.digits - 1, "+")
+        text = significant(each.mean, wording_of(metric).digits - 1, "+")
         if each.against != baseline:
             text += f" vs {each.against}"
         if not each.has_verdict:

@@ -149,9 +149,9 @@ class HeatMap(NamedTuple):
         return {**self._asdict(), "values": with_nulls.tolist()}
 
 
-def mean_line(label: str, colour: str, x: Array, seeds: Array, width: float = 1.5) -> Line:
+def mean_line(label: str, colour: str, x: Array, seeds: Array) -> Line:
     """Returns the mean of `seeds`, of shape (seeds, points), with a band from the lowest to the highest seed."""
-    return Line(label, colour, x, seeds.mean(0), (seeds.min(0), seeds.max(0)), width=width)
+    return Line(label, colour, x, seeds.mean(0), (seeds.min(0), seeds.max(0)))
 
 
 @style()

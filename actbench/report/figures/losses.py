@@ -1,6 +1,6 @@
 """Figures of loss curves. A variant is the runs of one activation in one model."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
@@ -8,31 +8,21 @@ from statistics import fmean
 import numpy as np
 
 from actbench.analysis.cohorts import cohorts, named_variants
-from actbench.analysis.losses import Curve, LossKind, Resource, curves_of, logged_losses, smoothed
+from actbench.analysis.losses import Curve, LossKind, Resource, loss_curve
 from actbench.analysis.results import Results
 from actbench.analysis.rows import Comparison, Setup, runs_of
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.colours import MUTED, activation_colours, variant_colours
 from actbench.report.figures.drawing import Line, LinePanel, line_figure, mean_line, save
 from actbench.store import Run
-from actbench.store.rows import Row
 
 SKIPPED_FRACTION = 0.2  # the start of training is not drawn: the initial drop would dwarf all differences
-MIN_CURVE_POINTS = 6  # a line through fewer validations would suggest a curve that was not measured
 MAX_BANDS = 6  # more would hide each other, and the lines
-SMOOTHED, RAW, VALIDATED = KINDS = ("training, smoothed", "training, as logged", "validation")
 UNITS = {
     "tokens": ((1e9, "tokens (billions)"), (1e6, "tokens (millions)"), (1e3, "tokens (thousands)"), (1, "tokens")),
     "seconds": ((3600, "training time (hours)"), (60, "training time (minutes)"), (1, "training time (seconds)")),
     "flops": ((1e18, "EFLOPs"), (1e15, "PFLOPs"), (1e12, "TFLOPs"), (1, "FLOPs")),
 }
-
-Rows = Sequence[Row]
-
-
-def _validate_often(logs: Iterable[Rows]) -> bool:
-    """Whether any run has enough validation losses for a curve. `logs` holds each run's logged rows."""
-    return any(len(logged_losses(rows, "validation", "step").loss) >= MIN_CURVE_POINTS for rows in logs)
 
 
 def plot_curves(
@@ -41,35 +31,29 @@ def plot_curves(
     against: Sequence[Resource] = ("tokens", "seconds"),
     chosen: Sequence[str] = (),
 ) -> None:
-    """Draws the runs' validation losses (thick) and training losses (thin), with a panel for each cost in `against`.
+    """Draws the runs' training losses as lines and validation losses as dots, with a panel for each cost in `against`.
 
-    If the runs have only a few validation losses, those are drawn as dots, and the training losses are the thick lines.
-    Several seeds of one activation are drawn as their mean, with a band from the lowest to the highest seed. For a
-    single run, the unsmoothed training loss is drawn too. `chosen` are the grid-searched keys (see `cohorts`).
+    Several seeds of one activation are drawn as their mean, with a band from the lowest to the highest seed. `chosen`
+    are the grid-searched keys (see `cohorts`).
 
     Raises BadInput if a run is not a pre-training run, or has logged no losses.
     """
-    logs = {run.id: run.metrics() for run in runs}
-    problems = [_why_not_drawable(run, logs[run.id]) for run in runs]
-    if any(problems):
-        raise BadInput(filter(None, problems))
+    if problems := list(filter(None, map(_why_not_drawable, runs))):
+        raise BadInput(problems)
     variants = named_variants(cohorts(runs, chosen))
     colour_of = variant_colours(variants.items())
-    as_dots = not _validate_often(logs.values())
     panels = []
     for spent in against:
-        lines = []
+        lines: list[Line] = []
         for name, variant in variants.items():
             of_variant = (*variant.runs.values(), *variant.repeats)
-            finished = [run for run in of_variant if run.is_finished]
-            unfinished = [run for run in of_variant if not run.is_finished]
-            if finished:
-                lines += _lines(name, colour_of[name], finished, logs, spent, as_dots)
-            for run in unfinished:
-                label = f"{name} (seed {run.seed}, {run.status})"
-                for line in _lines(label, colour_of[name], [run], logs, spent, as_dots):
-                    lines.append(line if line.label == VALIDATED else replace(line, style="--"))
-        panels.append(_panel("", spent, sorted(lines, key=lambda line: line.label in KINDS)))
+            if finished := [run for run in of_variant if run.is_finished]:
+                lines += _loss_lines(name, colour_of[name], finished, spent)
+            for run in of_variant:
+                if not run.is_finished:
+                    line, dots = _loss_lines(f"{name} (seed {run.seed}, {run.status})", colour_of[name], [run], spent)
+                    lines += [replace(line, style="--"), dots]
+        panels.append(_panel("", spent, lines))
     save(line_figure(panels), path)
 
 
@@ -78,17 +62,22 @@ def plot_training(results: Results, models: Sequence[Setup], path: Path) -> None
     colour_of, has_pairs = activation_colours(results), any(each.pairs for each in results.pretraining)
     panels = []
     for setup in models:
-        lines = []
+        lines: list[Line] = []
         for label, runs in results.finished_runs(setup).items():
-            curves = {kind: [curves_of(run, kind)["tokens"] for run in runs] for kind in ("train", "validation")}
-            lines.append(mean_curve(label, colour_of[label], curves["train"]))
-            lines.append(_validation_dots(colour_of[label], curves["validation"]))
+            lines += _loss_lines(label, colour_of[label], runs, "tokens")
         panels.append(_panel(setup.model, "tokens", lines))
         if has_pairs:
             paired = [each for each in results.pretraining if each.setup == setup and each.role == "baseline"]
             panel = _panel(setup.model, "tokens", _difference_lines(paired, colour_of))
             panels.append(replace(panel, y_label="Δ loss (nats)"))
     save(line_figure(panels, per_row=2), path)
+
+
+def _loss_lines(label: str, colour: str, runs: Sequence[Run], spent: Resource) -> tuple[Line, Line]:
+    line = mean_curve(label, colour, [loss_curve(run, "train", spent) for run in runs])
+    dots = _validation_dots(colour, [loss_curve(run, "validation", spent) for run in runs])
+    is_drawn = dots.x >= SKIPPED_FRACTION * dots.x.max(initial=0.0)
+    return line, replace(dots, x=dots.x[is_drawn], y=dots.y[is_drawn])
 
 
 def _difference_lines(comparisons: Sequence[Comparison], colour_of: Mapping[str, str]) -> list[Line]:
@@ -108,7 +97,7 @@ def _paired_curves(comparison: Comparison, kind: LossKind) -> list[Curve]:
     runs, baseline_runs = ({run.seed: run for run in runs_of(side)} for side in sides)
     differences = []
     for seed in sorted(runs.keys() & baseline_runs.keys()):
-        curve, partner = (curves_of(run, kind)["tokens"] for run in (runs[seed], baseline_runs[seed]))
+        curve, partner = (loss_curve(run, kind) for run in (runs[seed], baseline_runs[seed]))
         tokens, indices, partner_indices = np.intersect1d(curve.spent, partner.spent, return_indices=True)
         if len(tokens):
             differences.append(Curve(tokens, curve.loss[indices] - partner.loss[partner_indices]))
@@ -121,7 +110,7 @@ def _validation_dots(colour: str, curves: Sequence[Curve]) -> Line:
     numbers = [*range(count - 1), -1] if count else []  # with a time budget, the number of validations varies
     x = np.array([fmean(curve.spent[number] for curve in curves) for number in numbers])
     y = np.array([fmean(curve.loss[number] for curve in curves) for number in numbers])
-    return Line(VALIDATED, colour, x, y, style="none")
+    return Line("validation", colour, x, y, style="none")
 
 
 DRAWN_COSTS: tuple[Resource, ...] = ("tokens", "flops")  # wall-clock time depends on the machine's other load
@@ -133,68 +122,38 @@ def plot_against_cost(results: Results, path: Path, kind: LossKind) -> None:
     panels = []
     for setup in dict.fromkeys(each.setup for each in results.pretraining if each.pairs):
         runs = results.finished_runs(setup)
-        curves = {label: [curves_of(run, kind) for run in runs[label]] for label in runs}
-        baseline = next(iter(curves))
+        baseline = next(iter(runs))
         for spent in DRAWN_COSTS:
-            lines = [mean_curve(label, colour_of[label], [seed[spent] for seed in curves[label]]) for label in curves]
-            final = fmean(seed[spent].loss[-1] for seed in curves[baseline])
-            x = np.concatenate([line.x for line in lines])
-            target = Line(
-                "", colour_of[baseline], np.array([x.min(), x.max()]), np.full(2, final), style="--", width=0.8
-            )
+            curves = {label: [loss_curve(run, kind, spent) for run in runs[label]] for label in runs}
+            lines = [mean_curve(label, colour_of[label], curves[label]) for label in runs]
+            x = np.unique(np.concatenate([line.x for line in lines]))
+            target = Line("", colour_of[baseline], x, np.repeat(lines[0].y[-1:], len(x)), style="--", width=0.8)
             panels.append(_panel(setup.model, spent, [*lines, target]))
     save(line_figure(panels, len(DRAWN_COSTS)), path)
 
 
-def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
+def _why_not_drawable(run: Run) -> Problem | None:
     if run.kind != "pretrain":
         return Problem(f"run {run.id} is not a pre-training run", hint=f"it is a run of kind {run.kind}")
-    if not any(row["kind"] == "train" for row in rows):
+    if not any(row["kind"] == "train" for row in run.metrics()):
         return Problem(f"run {run.id} has logged no losses yet", hint=f"it is {run.status}")
     return None
 
 
-def _lines(
-    label: str, colour: str, runs: Sequence[Run], logs: Mapping[str, Rows], spent: Resource, as_dots: bool
-) -> list[Line]:
-    """Returns the loss curves of a variant's runs, from their logged rows in `logs`.
-
-    With `as_dots`, validation losses are dots instead of a line.
-    """
-
-    def logged(run: Run, kind: LossKind) -> Curve:
-        if spent != "flops":
-            return logged_losses(logs[run.id], kind, spent)
-        tokens, loss = logged_losses(logs[run.id], kind, "tokens")
-        return Curve(tokens * float(run.info["model"]["flops_per_token"]), loss)
-
-    training = [logged(run, "train") for run in runs]
-    averaged = [Curve(curve.spent, smoothed(curve.loss)) for curve in training]
-    validated = [curve for run in runs if len((curve := logged(run, "validation")).spent)]
-    if as_dots:
-        lines = [mean_curve(label, colour, averaged), _validation_dots(colour, validated)]
-    else:
-        lines = [mean_curve(SMOOTHED, colour, averaged, 0.8), mean_curve(label, colour, validated, 1.7)]
-    if len(runs) == 1:
-        lines.insert(0, mean_curve(RAW, f"{colour}60", training, 0.6))  # translucent
-    return lines
-
-
-def mean_curve(
-    label: str, colour: str, curves: Sequence[Curve], width: float = 1.5, skipped: float = SKIPPED_FRACTION
-) -> Line:
+def mean_curve(label: str, colour: str, curves: Sequence[Curve], skipped: float = SKIPPED_FRACTION) -> Line:
     """Returns the mean curve over a variant's seeds, without the first `skipped` fraction of training.
 
     Seeds can take different times, so they are averaged at equal fractions of their training. The line ends at their
     mean cost and their mean final loss.
     """
+    curves = [curve for curve in curves if len(curve.loss)]
     if not curves:
         return Line(label, colour, np.empty(0), np.empty(0))
     fractions = [curve.spent / curve.spent[-1] for curve in curves]
     grid = np.unique(np.concatenate(fractions))
     grid = grid[grid >= max(skipped, *(each[0] for each in fractions))]
     losses = np.stack([np.interp(grid, each, curve.loss) for each, curve in zip(fractions, curves, strict=True)])
-    return mean_line(label, colour, grid * fmean(curve.spent[-1] for curve in curves), losses, width)
+    return mean_line(label, colour, grid * fmean(curve.spent[-1] for curve in curves), losses)
 
 
 def _panel(title: str, spent: str, lines: Sequence[Line]) -> LinePanel:

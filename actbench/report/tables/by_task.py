@@ -41,7 +41,7 @@ def task_table(
 
     `comparisons` are by the mean over these tasks, or by the only task. A row that lacks one of the tasks has no mean.
     """
-    tasks, digits = list(headings), wording_of(metric).scale.digits - 1
+    tasks, digits = list(headings), wording_of(metric).digits - 1
 
     def marked(title: str, column: Column, marked_tasks: Sequence[str]) -> Column:
         return number(title, lambda row: column.cell(row) + (CONSTANT if row["_constant"] & {*marked_tasks} else ""))
@@ -159,7 +159,7 @@ def _on_tasks(suite: Suite, metric: Metric, runs: Mapping[str, Run]) -> Iterator
     elif definition := wording_of(metric).definition:
         yield definition
     if any("subset" in task_marks(run) for run in runs.values()):
-        yield f"{SUBSET} marks a task that uses a subset of the published set."
+        yield f"{SUBSET} marks a task with a subset of the published set, so its score is not comparable."
     if suite.kind == GLUE and "mnli" in runs and len(runs) > 1:
         yield how_counted({task: list(run.scores) for task, run in runs.items()})
     if drops := [part for run in runs.values() if run.measure == "zero-shot" for part in tokenizer_drops(run)]:

@@ -6,6 +6,7 @@ from dataclasses import asdict
 from statistics import fmean, median
 from typing import Any
 
+from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import token_equivalent
 from actbench.analysis.results import Results
 from actbench.analysis.rows import Comparison, Setup, finished, values_by_seed
@@ -14,6 +15,7 @@ from actbench.report.answers import VERDICT, comparison_facts, no_verdict_notes
 from actbench.report.numbers import (
     Bold,
     difference_cell,
+    digits_for,
     digits_of_width,
     fixed,
     join,
@@ -33,12 +35,12 @@ def differences_table(
     comparisons: Sequence[Comparison], name: str = "differences", difference: float | None = None, power: float = 0.8
 ) -> Table:
     """Returns a row for each comparison. With `difference`, it says how many seeds would detect one of that size."""
+    digits = {}  # by metric, so that a column has one number of decimals
+    for metric, alike in grouped(comparisons, lambda each: each.setup.metric).items():
+        digits[metric] = digits_for([end for each in alike for end in each.interval or ()], wording_of(metric).digits)
     rows = []
     for each in comparisons:
-        row = {
-            **comparison_facts(each),
-            "_difference": difference_cell(each, wording_of(each.setup.metric).scale.digits),
-        }
+        row = {**comparison_facts(each), "_difference": difference_cell(each, digits[each.setup.metric])}
         if difference is not None and each.sd and each.pairs >= MIN_PAIRS_TO_PLAN:
             seeds, fewest, most = seeds_needed(difference, each.sd, each.pairs, power)
             row["seeds_needed"] = {"difference": difference, "seeds": seeds, "low": fewest, "high": most}

@@ -1,4 +1,4 @@
-"""Fits a table into a given width without dropping any characters, for the terminal and for LaTeX.
+"""Fits a table into a terminal's width without dropping any characters.
 
 A table that is too wide is narrowed in three steps. First, long leading columns, which identify a row, become a heading
 above the rows that share them. Next, cells wrap between words: first in text columns, then in numeric ones. Finally,
@@ -48,16 +48,6 @@ class Panel:
     def indent(self) -> str:
         """The indentation of the rows, which is empty unless they have headings."""
         return INDENT if self.head.heading else ""
-
-    @property
-    def width(self) -> int:
-        """The length of the panel's longest line, in characters."""
-        headings = [len(line) for row in (self.head, *self.rows) for line in row.heading]
-        return max([len(self.indent) + _total(self.widths), *headings])
-
-    def height(self, rows: Sequence[Row]) -> int:
-        """Returns the number of lines that `rows` take, including the head, a rule and an empty line."""
-        return 2 + sum(len(row.heading) + len(row.lines) for row in headed_once([self.head, *rows]))
 
 
 def headed_once(rows: Iterable[Row]) -> Iterator[Row]:

@@ -5,7 +5,8 @@ from actbench.analysis.labels import label, labels
 from actbench.analysis.quantities import has_result, main_quantity, values_of
 from actbench.analysis.results import Results
 from actbench.messages import CONSTANT, ON_CONSTANT
-from actbench.report.numbers import duration, scale_of
+from actbench.report.numbers import duration
+from actbench.report.quantities import WORDINGS
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run
 
@@ -39,7 +40,7 @@ def _row(run: Run, activation: str) -> dict[str, object]:
         "data_hash": run.info["data"]["hash"],
         "hardware": dict(run.info["hardware"]),
         "environment": dict(run.info["environment"]),
-        "_result": None if result is None else f"{result:.{scale_of(run.task).digits}f}{mark}",
+        "_result": None if result is None else f"{result:.{WORDINGS[main_quantity(run.task)].digits}f}{mark}",
         "runs": (run.id,),
     }
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +13,9 @@ from actbench.config.corpus import Corpus
 from actbench.config.schema import GptSection, Recipe
 from actbench.config.section import Section
 from actbench.report.declared import declared_by
-from actbench.report.numbers import LOSS, NOTHING, count, fixed, join, millions, value_range
+from actbench.report.numbers import NOTHING, count, join, millions, value_range
 from actbench.report.quantities import tokens_per_parameter
-from actbench.report.tables.table import Column, Row, Table, number, text, value_at
+from actbench.report.tables.table import Column, Row, Table, text
 from actbench.store import Run
 
 Settings = dict[str, object]  # keyed by display name, which is also the CSV column; None if not applicable
@@ -71,25 +70,6 @@ def setup_tables(results: Results) -> list[Table]:
         _table("setup", "Hyperparameters of the models and their pre-training", models, _pretraining, results),
         _table("setup-finetuning", "Hyperparameters of fine-tuning with AdamW", tuned, _finetuning, results),
     ]
-
-
-def tuning_table(results: Results) -> Table:
-    """Returns a row for each tuning run: the values of the tuned recipe keys, and its loss."""
-    keys = [key for key in results.chosen if "." in key]  # fine-tuning settings have no dot
-    rows = []
-    for model in results.models:
-        for label, grid in results.grids_of(model).items():
-            for run in grid:
-                point = {key: value_at(run.info["recipe"], key) for key in keys}
-                loss = run.summary["validation_loss"] if run.is_finished else None
-                rows.append(
-                    {"model": model.model, "activation": label, **point, "validation_loss": loss, "runs": [run.id]}
-                )
-    columns = [text("model"), text("activation"), *(number(key, itemgetter(key)) for key in keys)]
-    columns.append(number("validation loss", "validation_loss", fixed(LOSS.digits)))
-    return Table.of(
-        "tried", "The tuning runs, on a separate seed; a dash marks a diverged run", columns, rows, detail=True
-    )
 
 
 def _table(name: str, title: str, setups: Sequence[Setup], read: Callable[[Run], Settings], results: Results) -> Table:

@@ -12,7 +12,7 @@ from typing import Any, TypedDict
 
 from actbench.errors import BadInput, Problem, strip_control_chars, unknown_name_hint
 from actbench.files import csv_cell
-from actbench.report.numbers import NOTHING, Bold, with_equal_digits, with_interval
+from actbench.report.numbers import NOTHING, Bold, with_interval
 from actbench.report.tables.latex import latex_table
 from actbench.report.tables.layout import aligned, bullets, wrapped
 from actbench.store.index import flat
@@ -143,11 +143,9 @@ class Table:
         return strip_control_chars("\n".join([*lines, "</table>", f"<ul>{notes}</ul>"]))
 
     def to_latex(self) -> str:
-        """A floating table that fits a page. It needs booktabs, and graphicx for a narrow page."""
-        headers = [column.title for column in self.columns]
-        numeric = [column.numeric for column in self.columns]
-        columns = map(with_equal_digits, zip(*(row.cells for row in self.rows), strict=True))
-        return latex_table(self.name, self.title, headers, zip(*columns, strict=True), numeric, self.notes)
+        """A floating table that fits a page. It needs the packages booktabs and graphicx."""
+        lines = [[column.title for column in self.columns], *(row.cells for row in self.rows)]
+        return latex_table(self.name, self.title, lines, [column.numeric for column in self.columns], self.notes)
 
     def to_csv(self) -> str:
         """The rows, unrounded. Nested values have dotted names, and a row's runs are in the last column."""
