@@ -20,6 +20,7 @@ BERT, GPT, MIXTURE = "BERT", "decoder", "mixture of experts"  # the values of `k
 # The manual's term for each value of `start` in tests.csv.
 INITIALISATIONS = {"plain": "default init", "quiet": "zero-init", "local": "local-attention init"}
 BOOKS, LIBRARY, MIXED_TEXT = "twenty books", "387 books", "books and Wikipedia"
+BUILT_IN, DOCUMENTATION = "built-in", "Python's documentation"  # the second was the built-in corpus up to 0.8
 SIZE_STUDIES = ("raft-sizes", "polycom-sizes")  # each trains one architecture at several widths
 
 
@@ -55,7 +56,7 @@ class Source:
     """
 
     name: str
-    text: str = "built-in"
+    text: str = DOCUMENTATION
     studies: tuple[str, ...] = ()
     more: tuple[str, ...] = ()
     remark: str = ""
@@ -115,7 +116,7 @@ SOURCES = [
     Source("length", more=("try-relu2", "try-x-gelu")),
     Source("length-doubled"),
     Source("lasting-rate"),
-    Source("repeats", "a quarter of the built-in", studies=("transfer-lasting",)),
+    Source("repeats", f"a quarter of {DOCUMENTATION}", studies=("transfer-lasting",)),
     Source("ladder-lasting"),
     Source("ladder-lasting-higher-rate", studies=("ladder-lasting",)),
     Source("ladder", BOOKS),
