@@ -4,12 +4,13 @@ A grid is the set of tuning runs that try different learning rates for one model
 """
 
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 from actbench.analysis.cohorts import grouped, run_setup
 from actbench.analysis.labels import activation_label
 from actbench.analysis.learning_rates import extrapolated_lr, vertex_lr
-from actbench.config.optimizer import LR_KEY
+from actbench.config.optimizer import LR_KEY, LR_KEYS
 from actbench.config.sizes import size_independent_key
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
@@ -39,13 +40,18 @@ class Grids:
         return len(_lrs(self.of(run))) > 1
 
     def lr_at_edge(self, run: Run) -> float | None:
-        """Returns the best learning rate of the run's grid, if it is the lowest or the highest of several."""
+        """Returns a best learning rate of the run's grid that is the lowest or the highest of several, if any."""
         grid = self.of(run)
-        lrs, finished = _lrs(grid), [each for each in grid if each.is_finished]
-        if len(lrs) < 2 or not finished:
+        finished = [each for each in grid if each.is_finished]
+        if not finished:
             return None
-        best = min(finished, key=lambda each: each.summary["validation_loss"]).recipe.optimizer.lr
-        return best if best in (min(lrs), max(lrs)) else None
+        best = min(finished, key=lambda each: each.summary["validation_loss"])
+        for key in LR_KEYS:
+            lr_of = attrgetter(f"recipe.{key}")
+            lrs = set(map(lr_of, grid)) - {None}
+            if len(lrs) > 1 and lr_of(best) in (min(lrs), max(lrs)):
+                return lr_of(best)
+        return None
 
     def _key(self, run: Run) -> tuple[str, str]:
         return identity_hash(run_setup(run, self.keys)), _label(run)
