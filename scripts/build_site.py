@@ -24,8 +24,7 @@ CONTENTS = {  # sidebar section -> its pages
         *("docs/text", "docs/recipes", "docs/studies", "docs/tasks", "docs/runs", "docs/attention", "docs/scaling-out"),
     ],
     "Evidence": [
-        *("docs/results", "docs/results/raft", "docs/results/raft-details"),
-        *("docs/results/polycom", "docs/results/polycom-details", "docs/results/gates"),
+        *("docs/results", "docs/results/raft", "docs/results/polycom", "docs/results/gates"),
         *("docs/statistics", "docs/speed"),
         *("recipes/raft/README", "recipes/polycom/README"),
     ],

@@ -1,17 +1,13 @@
-"""The tables and the figure that compare the results of `try` with published results from larger models."""
+"""The tables that compare the results of `try` with published results from larger models."""
 
 from functools import cache
 
 import pandas as pd
-from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, read_rows, tested_alone
+from study_tables import by_seed, read_rows, tested_alone
 
-from actbench.report.figures.colours import MUTED
-from actbench.report.figures.drawing import save, style
 from actbench.report.numbers import count
 
 LENGTHS = {"short runs": "gpt-quiet", "long runs": "gpt-lasting"}  # label -> model
-MARKERS = {"short runs": ("o", "#bbbbbb"), "long runs": ("o", "#0072b2"), "published": ("x", "black")}
 AT_57M = "gongyisheng/pretrain"
 # The published differences, by source, on which the study `length` pre-registered its criteria.
 OF_LENGTH = {
@@ -20,40 +16,10 @@ OF_LENGTH = {
     "PolyCom": ["poly_norm"],
     "xIELU at 1.1 B": ["xielu"],
 }
-IN_PILOT = {  # the activations in the pilot that chose the training length of `try`, with their titles
-    "relu2": "ReLU²",
-    "relu": "ReLU",
-    "silu": "SiLU",
-    "gelu": "GELU",
-    "bilinear": "bilinear",
-    "reglu": "ReGLU",
-    "swiglu": "SwiGLU",
-    "square": "x²",
-    "leaky_relu2": "leaky ReLU(0.5)²",
-    "raf": "RAF",
-    "x_gelu": "x GELU(x)",
-    "poly_norm": "PolyNorm",
-    "poly_relu": "PolyReLU",
-    "xielu": "xIELU",
-}
-UNSEEN = {  # the activations that had no influence on that choice
-    "geglu": "GEGLU",
-    "leaky_relu": "leaky ReLU",
-    "leaky_relu2 (slope=0.01)": "leaky ReLU(0.01)²",
-    "silu2": "SiLU²",
-    "relu2_linear": "ReLU²(g) v",
-    "gelu2_linear": "GELU²(g) v",
-    "leaky_relu2_linear": "leaky ReLU(0.01)²(g) v",
-    "g_powlu": "g PowLU",
-    "powlu (m=2.0)": "PowLU, m = 2",
-    "powlu": "PowLU, m = 3",
-    "powlu (m=4.0)": "PowLU, m = 4",
-    "selu2": "SELU²",
-    "softshrink2": "softshrink(0.5)²",
-    "ASQU": "ASQU",
-    "muon_quadratic": "`muon_quadratic`",
-}
-TITLES = IN_PILOT | UNSEEN
+UNSEEN = [  # the activations that had no influence on the choice of the training length of `try`
+    *("geglu", "leaky_relu", "leaky_relu2 (slope=0.01)", "silu2", "selu2", "softshrink2", "ASQU", "muon_quadratic"),
+    *("relu2_linear", "gelu2_linear", "leaky_relu2_linear", "g_powlu", "powlu (m=2.0)", "powlu", "powlu (m=4.0)"),
+]
 
 
 def tables() -> dict[str, str]:
@@ -108,7 +74,6 @@ def _of_length() -> pd.DataFrame:
     """Returns a row for each difference in OF_LENGTH, with our mean in the short runs and in the long runs."""
     wanted = [(source, name) for source, names in OF_LENGTH.items() for name in names]
     table = published().set_index(["source", "activation"]).loc[wanted].reset_index()
-    table.index = table["activation"].map(TITLES) + " minus " + table["against"].map(TITLES)
     for length, model in LENGTHS.items():
         rows = [tested_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
         table[length] = [comparison.mean for comparison in rows]
@@ -124,20 +89,3 @@ def _by_length() -> str:
         errors = [rows[length] - rows["published"] for length in LENGTHS] + [rows["published"]]
         text += f"| {name} | {' | '.join(f'{error.abs().mean():.4f}' for error in errors)} |\n"
     return text
-
-
-def draw() -> None:
-    """Draws images/length.svg: each difference in the short runs, in the long runs, and as published."""
-    table = _of_length()
-    with style():
-        figure = Figure(figsize=(6.4, 3.6), layout="constrained")
-        axes = figure.subplots()
-        axes.axvline(0, color=MUTED, linewidth=0.9)
-        axes.hlines(table.index, table["short runs"], table["long runs"], color="#bbbbbb", linewidth=1)
-        for column, (marker, colour) in MARKERS.items():
-            axes.plot(table[column], table.index, marker, color=colour, label=column)
-        axes.invert_yaxis()
-        axes.grid(visible=False, axis="y")
-        axes.set_xlabel("Δ validation loss in nats (below 0 is a gain)")
-        figure.legend(loc="outside upper center", ncols=3)
-    save(figure, RESULTS.parents[1] / "images" / "length.svg")

@@ -11,8 +11,8 @@ from functools import cache
 from itertools import chain
 
 import hypotheses
+import numpy as np
 import pandas as pd
-import raft_tables
 import raft_task_tables
 from scipy import stats
 from sources import BERT, BOOKS, MIXED_TEXT, SOURCES, Setup, Source, setup_of
@@ -244,11 +244,17 @@ def _of_shapes() -> Iterator[PairedExperiment]:
         if (RESULTS / f"{source.name}-curves.csv").exists():
             curves = read_rows(f"{source.name}-curves").query("slot != 'pooler' and pretraining_seed != @GRID_SEED")
             for (model, name), rows in curves.groupby(["model", "activation"]):
-                effect = layer_effect(raft_tables.as_array(rows))
+                effect = layer_effect(_as_array(rows))
                 where = source.name, model, source.setup(model), source.text, tuple(rows["run"].unique())
                 yield PairedExperiment(
                     name, "", SHAPES, Estimate(effect.share), effect.seeds, *where, p_value=effect.p_value
                 )
+
+
+def _as_array(curves: pd.DataFrame) -> np.ndarray:
+    """Returns the learned functions of a model as an array (S, L, P): S seeds, L layers, P points."""
+    values = curves.sort_values(["pretraining_seed", "slot"]).loc[:, "-3.0":].to_numpy()
+    return values.reshape(curves["pretraining_seed"].nunique(), curves["slot"].nunique(), -1)
 
 
 def _stated_in_raft_tasks() -> Iterator[PairedExperiment]:

@@ -1,4 +1,4 @@
-"""The fine-tuning tables of raft-details.md: the README's BERT on STS-B, and RAF swapped into published BERTs."""
+"""The fine-tuning tables of raft.md: the README's BERT on STS-B, and RAF swapped into published BERTs."""
 
 import pandas as pd
 from sources import setup_of

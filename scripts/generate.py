@@ -12,7 +12,6 @@ import hypotheses
 import league_figure
 import polycom_tables
 import pooled
-import raft_tables
 import raft_task_tables
 import reference
 import sizes
@@ -30,7 +29,6 @@ WITH_TABLES = (
     hypotheses,
     pooled,
     polycom_tables,
-    raft_tables,
     raft_task_tables,
     sizes,
     study_tables,
@@ -46,7 +44,8 @@ def pages() -> dict[Path, str]:
     for results in WITH_TABLES:
         tables |= results.tables()
     texts, written = {}, []
-    for path in (DOCS.parent / "README.md", *DOCS.glob("*.md"), *DOCS.glob("results/*.md")):
+    other_pages = [DOCS.parent / "README.md", DOCS / "reference" / "tests.md"]
+    for path in (*other_pages, *DOCS.glob("*.md"), *DOCS.glob("results/*.md")):
         text = path.read_text(encoding="utf-8")
         for match in re.finditer(r"(?<=\n\n)\| (.*?) \|.*\n(\|.*\n)+", text):
             if match[1] in tables:
@@ -55,7 +54,6 @@ def pages() -> dict[Path, str]:
         texts[path] = text
     for header in tables:
         assert written.count(header) == 1, f"exactly one table of the manual must begin with '{header}'"
-    texts[DOCS / "reference" / "tests.md"] = pooled.page()
     texts[evidence.FILE] = evidence.as_csv()
     texts[DOCS.parent / "actbench" / "report" / FILE] = pooled.evidence_json()
     return texts | reference.pages()
@@ -65,6 +63,5 @@ if __name__ == "__main__":
     pooled.draw()
     steps_figure.draw()
     league_figure.draw()
-    decoder.draw()
     for page, content in pages().items():
         page.write_text(content, encoding="utf-8")

@@ -6,7 +6,7 @@ from study_tables import by_seed, comparison_by_seed, markdown, read_rows
 
 from actbench.analysis.exchange import Worth, in_tokens
 from actbench.analysis.rows import Comparison
-from actbench.report.numbers import difference_cell, with_interval
+from actbench.report.numbers import with_interval
 
 STUDY, MODEL = "polycom-claims", "polycom-dense-quiet"
 APPROXIMATION, RELATIVE_RANK = "slope of the approximation error", "relative rank"
@@ -68,16 +68,4 @@ def tables() -> dict[str, str]:
         convergence.append(
             [each.title, cell, {"more": "better", "fewer": "worse"}.get(equivalent.verdict, "inconclusive")]
         )
-    fits, rank = approximation(), relative_rank()
-    stated = [
-        ["PolyReLU minus ReLU: log-log slope of the error", difference_cell(fits, 2), _in_favour(fits, -1)],
-        ["PolyNorm minus SwiGLU: relative rank", difference_cell(rank, 3), _in_favour(rank, +1)],
-    ]
-    return {
-        "PolyNorm against SwiGLU, with": markdown(["equivalent extra tokens, % (95% CI)", "verdict"], convergence),
-        "pre-registered comparison": markdown(["Δ (95% CI)", "seeds in favour of the paper"], stated),
-    }
-
-
-def _in_favour(comparison: Comparison, sign: int) -> str:
-    return f"{sum(sign * difference > 0 for difference in comparison.by_seed.values())} of {len(comparison.by_seed)}"
+    return {"PolyNorm against SwiGLU, with": markdown(["equivalent extra tokens, % (95% CI)", "verdict"], convergence)}

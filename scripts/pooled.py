@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 import numpy as np
-from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_SENSITIVE_TASKS, SHAPES, PairedExperiment, all_experiments
-from sources import BERT, GPT, INITIALISATIONS, MIXTURE, SIZE_STUDIES, Setup
+from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_SENSITIVE_TASKS, PairedExperiment, all_experiments
+from sources import BERT, GPT, MIXTURE, SIZE_STUDIES, Setup
 from statsmodels.stats.meta_analysis import combine_effects
 from study_tables import RESULTS, capped_cell, markdown, read_rows
 
@@ -22,7 +22,7 @@ from actbench.analysis.pooling import merged_by_seed, pooled_verdict
 from actbench.analysis.verdicts import Direction, in_words
 from actbench.report.evidence import ClaimEvidence, Model, Published
 from actbench.report.figures.evidence import plot_evidence
-from actbench.report.numbers import fixed, millions, value_range
+from actbench.report.numbers import millions, value_range
 from actbench.report.spelling import spelled
 
 GPTS = (GPT, MIXTURE)
@@ -94,10 +94,8 @@ class Claim:
 
     @property
     def summary(self) -> str:
-        """The pooled difference or, if the models disagree in sign, the range of their differences."""
-        if self.verdict != "depends on the set-up":
-            return self.cell()
-        return value_range([_merged(experiments).mean for experiments in self.by_model.values()], fixed(3, "+"))
+        """The pooled difference, unless the models disagree in sign."""
+        return "see below" if self.verdict == "depends on the set-up" else self.cell()
 
     def cell(self, estimate: Estimate | None = None) -> str:
         """Formats `estimate`, by default the pooled difference, with its confidence interval."""
@@ -142,10 +140,8 @@ def _setup(experiment: PairedExperiment) -> Setup:
     return experiment.setup
 
 
-def _on_score(text: str, paper: str, activation: str, measure: str) -> Claim:
-    is_raft = activation == "raf"
-    baseline, kinds = ("gelu", (BERT,)) if is_raft else ("swiglu", GPTS)
-    return Claim(text, paper, activation, baseline, measure, kinds, "higher")
+def _on_score(text: str, paper: str, measure: str) -> Claim:
+    return Claim(text, paper, "raf", "gelu", measure, (BERT,), "higher")
 
 
 def _on_rank(activation: str, side: str) -> Claim:
@@ -156,16 +152,12 @@ def _on_rank(activation: str, side: str) -> Claim:
 RAF_IN_BERTS = Claim("RAF gives a BERT a lower loss than GELU", "lower", "raf", "gelu", kinds=(BERT,))
 POLY_NORM = Claim("PolyNorm has a lower loss than SwiGLU", "−0.019", "poly_norm", "swiglu")
 POLY_RELU = Claim("PolyReLU has a lower loss than SwiGLU", "−0.012", "poly_relu", "swiglu")
-ON_GLUE = _on_score(
-    "RAF scores higher on GLUE with 100 examples", "+5.71", "raf", "mean score on 8 tasks, with 100 examples"
-)
+ON_GLUE = _on_score("RAF scores higher on GLUE with 100 examples", "+5.71", "mean score on 8 tasks, with 100 examples")
 RAFT = [
     RAF_IN_BERTS,
     replace(ON_GLUE, has_one_model=True),
-    _on_score(
-        "RAF scores higher on GLUE with all examples", "–", "raf", f"mean {ON_SENSITIVE_TASKS}, with all examples"
-    ),
-    _on_score("RAF scores higher on SQuAD", "+2.05", "raf", "score on squad, with all examples"),
+    _on_score("RAF scores higher on GLUE with all examples", "–", f"mean {ON_SENSITIVE_TASKS}, with all examples"),
+    _on_score("RAF scores higher on SQuAD", "+2.05", "score on squad, with all examples"),
 ]
 POLYCOM_ON_LOSS = [
     POLY_NORM,
@@ -178,14 +170,6 @@ POLYCOM_ON_ORDER = [
     Claim("PolyReLU of order 3 beats order 2", "chooses 3", "poly_relu", "poly_relu (order=2)"),
     Claim("Order 4 is worse than order 3", "chooses 3", "poly_relu (order=4)", "poly_relu", better="higher"),
 ]
-POLYCOM_ON_ZERO_SHOT = [
-    _on_score("PolyNorm beats SwiGLU on SciQ", "+1.10", "poly_norm", "score on sciq"),
-    _on_score("PolyReLU beats SwiGLU on SciQ", "+1.50", "poly_relu", "score on sciq"),
-    _on_score("PolyNorm beats SwiGLU on ARC-Easy", "+3.07", "poly_norm", "score on arc_easy"),
-    _on_score("PolyReLU beats SwiGLU on ARC-Easy", "+0.92", "poly_relu", "score on arc_easy"),
-    _on_score("PolyNorm beats SwiGLU on PIQA", "+0.54", "poly_norm", "score on piqa"),
-    _on_score("PolyReLU beats SwiGLU on PIQA", "+1.68", "poly_relu", "score on piqa"),
-]
 POLYCOM_ON_REPRESENTATIONS = [
     *(_on_rank(name, side) for name in ("poly_norm", "poly_relu") for side in ("up", "down")),
     *(
@@ -193,7 +177,6 @@ POLYCOM_ON_REPRESENTATIONS = [
         for name in ("poly_norm", "poly_relu")
     ),
 ]
-POLYCOM = POLYCOM_ON_LOSS + POLYCOM_ON_ORDER + POLYCOM_ON_ZERO_SHOT + POLYCOM_ON_REPRESENTATIONS
 IN_GPTS = [
     Claim(spelled(f"{name} minus {baseline}"), "", name, baseline)
     for name, baseline in [
@@ -214,11 +197,9 @@ def tables() -> dict[str, str]:
     return {
         "RAFT's claim": _verdicts(RAFT),
         "PolyCom's claim": _verdicts(POLYCOM_ON_LOSS),
-        "claim on the polynomial's order": _verdicts(POLYCOM_ON_ORDER),
-        "claim on zero-shot accuracy": _verdicts(POLYCOM_ON_ZERO_SHOT),
-        "claim on rank or similarity": _verdicts(POLYCOM_ON_REPRESENTATIONS),
+        "further claim": _verdicts(POLYCOM_ON_ORDER + POLYCOM_ON_REPRESENTATIONS),
         "Δ loss in GPTs, nats (95% CI)": _by_optimizer(),
-        "learned function": _shapes(),
+        "a long experiment has at least": _by_rule(),
         "RAF minus GELU in a BERT of": _by_model(RAF_IN_BERTS),
     }
 
@@ -249,16 +230,6 @@ def _by_optimizer() -> str:
         cells = [f"{part.cell()}, {part.n_in_favour} of {len(part.pooled_experiments)}" for part in parts]
         lines.append([claim.text, *cells])
     return markdown(["all long experiments", "with AdamW", "with Muon"], lines)
-
-
-def _shapes() -> str:
-    lines = []
-    for experiment in all_experiments():
-        if experiment.measure == SHAPES and experiment.is_long:
-            result = [f"{100 * experiment.estimate.mean:.0f}%", f"{experiment.p_value:.2g}"]
-            model = _setup(experiment).description
-            lines.append([spelled(experiment.activation), model, *result, f"`{experiment.source}`"])
-    return markdown(["model", "variance explained by the layer", "p", "study"], lines)
 
 
 def evidence() -> list[ClaimEvidence]:
@@ -296,18 +267,6 @@ def draw() -> None:
     plot_evidence(evidence(), [], RESULTS.parents[1] / "images" / "evidence.svg")
 
 
-def page() -> str:
-    """Returns the content of docs/reference/tests.md."""
-    parts = [INTRODUCTION.format(count=len(all_experiments()), tokens=LONG_TOKENS, steps=LONG_STEPS), _by_rule()]
-    claims = {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in IN_GPTS}
-    claims |= {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in RAFT + POLYCOM}
-    for claim in claims.values():
-        if len(claim.pooled_experiments) > 1:
-            label = "Range over the models" if claim.verdict == "depends on the set-up" else "Pooled difference"
-            parts += [f"## {claim.text}\n", f"{label}: {claim.summary}.\n", _experiments_of(claim)]
-    return "\n".join(parts)
-
-
 def _by_rule() -> str:
     """Returns the table of the README's three claims under each definition of a long experiment."""
     lines = []
@@ -318,74 +277,4 @@ def _by_rule() -> str:
             cells.append(claim.cell(pool(experiments)))
         lines.append([words, *cells])
     headings = [title.replace("\n", " ") for title in IN_FIGURE]
-    return f"| a long experiment has at least {markdown(headings, lines)}"
-
-
-def _experiments_of(claim: Claim) -> str:
-    lines = []
-    for experiment in reversed(claim.experiments):
-        setup, is_pooled = _setup(experiment), experiment in claim.pooled_experiments
-        model = [setup.description, setup.optimizer, INITIALISATIONS[setup.start]]
-        lengths = [f"{number:,g}" for number in (setup.tokens_a_parameter, setup.sequence_length)]
-        cell = f"**{claim.cell(experiment.estimate)}**" if is_pooled else claim.cell(experiment.estimate)
-        lines.append([cell, str(experiment.pairs), *model, *lengths, f"`{experiment.source}`"])
-    headings = ["pairs", "model", "optimiser", "initialisation", "tokens per parameter", "context length", "study"]
-    return f"| Δ (95% CI) {markdown(headings, lines)}"
-
-
-INTRODUCTION = """# All our experiments
-
-<!-- Written by `make docs` from the rows in docs/results/record/. Change scripts/pooled.py, not this page. -->
-
-[One CSV file](../results/tests.csv) has all our {count:,} experiments, whatever their outcome. An *experiment* \
-compares two activations in one model and on one metric, with runs paired by seed. Its row has the set-up, the \
-difference, the standard error and the names of the runs. For each verdict that pools several experiments, this page \
-lists them.
-
-## How experiments are pooled
-
-An experiment is *long* if its runs train on at least {tokens} tokens per parameter, and for at least {steps:,} steps. \
-The verdict on a claim comes from its long experiments, which are bold in the tables below.
-
-Experiments with the same model, optimiser and seeds are first averaged into one unit, seed by seed. The units are \
-then pooled in a random-effects meta-analysis (Paule-Mandel, from statsmodels), with a 95% confidence interval (CI) \
-from the t-distribution. The exception is GLUE with 100 examples: both of its long experiments use the same model, so \
-we test their unweighted mean.
-
-A claim is *supported* or *refuted* if the CI excludes zero. If two models show significant effects of opposite sign, \
-the verdict is *depends on the set-up*, and we give the range over the models instead of their mean.
-
-- **The set-ups are not a random sample.** Optimiser, initialisation, model size and corpus change together, and some \
-models recur. So a CI describes models like ours, and does not predict the result in a different model.
-- **We defined *long* after we knew the results.** [Other definitions](#other-definitions-of-a-long-experiment) change \
-the README's three estimates, but none of their verdicts.
-- **No CI is corrected for multiple comparisons.** A study's own report does correct its comparisons, so its CIs may \
-be wider.
-- **Some experiments are not pooled:** those with BERTs that [may stall on a loss \
-plateau](../results/raft-details.md#berts-that-stall-on-a-loss-plateau), and a few others. The column `not_pooled` \
-gives the reason.
-- **Some runs are not in the file:** runs that only tuned a learning rate or chose a recipe, the experiments on \
-[attention](../attention.md) and on [unequal token budgets](../try.md#token-efficiency), and the \
-fine-tuning runs of a single pair of stalled BERTs.
-- For three small studies, we kept only [the results](../results/record/without-runs.csv), and not the individual runs.
-
-## How to read the tables
-
-Δ is the activation minus its baseline, in nats for losses and in points for scores. The last column names \
-[a study](studies.md), or a variant of one. The column *pairs* counts paired seeds, with one exception. If all pairs \
-were fine-tuned on the same random subsets of the training examples, and the result varies more between subsets than \
-between seeds, the column counts the subsets.
-
-| initialisation | `start` in the CSV file | meaning |
-|---|---|---|
-| default init | `plain` | the usual random weights |
-| zero-init | `quiet` | output projections initialised to zero, and attention with a recency bias |
-| local-attention init | `local` | a BERT whose heads [start by attending to nearby \
-tokens](../recipes.md#local-attention-initialisation) |
-
-In the CSV file, `decoder` in the column `kind` means a dense GPT, `text` is the training corpus, and \
-`tokens_a_parameter` is tokens per parameter. The "tasks that count" are the \
-[tasks that are sensitive to pre-training](../results/raft-details.md#tasks-that-are-sensitive-to-pre-training).
-
-## Other definitions of a long experiment
-"""
+    return markdown(headings, lines)

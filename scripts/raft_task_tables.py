@@ -4,7 +4,6 @@ The comparisons were pre-registered in raft-tasks.yaml and raft-draws.yaml.
 """
 
 from collections.abc import Sequence
-from itertools import product
 from statistics import fmean
 from typing import NamedTuple
 
@@ -13,7 +12,6 @@ from study_tables import Scores, comparison_on_tasks, comparisons_on, read_rows,
 from actbench.analysis.quantities import METRICS
 from actbench.analysis.rows import Comparison
 from actbench.data.tasks.glue import GROUPS
-from actbench.report.numbers import difference_cell
 from actbench.report.spelling import task_title
 from actbench.report.tables.by_task import SUBSET
 
@@ -71,7 +69,6 @@ class Setting(NamedTuple):
 FEW = Setting("GLUE with 100 examples", GROUPS["raft"], "100")
 ALL = Setting("GLUE with all examples", GROUPS["raft"], "all")
 SQUAD = Setting("SQuAD", ("squad",), "all")
-SETTINGS = (FEW, ALL, SQUAD)
 FEW_OWN_SUBSETS = FEW._replace(study="raft-draws")  # each pair has its own random subsets of the training examples
 
 
@@ -81,18 +78,7 @@ def tables() -> dict[str, str]:
         "GLUE, 100 examples": _scores(FEW_OWN_SUBSETS),
         "GLUE, all examples": _scores(ALL),
         "F1": _scores(SQUAD),
-        "Δ on the sensitive tasks (95% CI)": _preregistered_comparisons(),
     }
-
-
-def trainable_minus_frozen() -> dict[Setting, Comparison]:
-    """Returns trainable minus frozen RAF in fine-tuning, on the sensitive tasks, Holm-corrected over the settings."""
-    results = {}
-    for setting, row in product(SETTINGS, (RAF, FROZEN)):
-        results[f"{row} {setting.title}"] = {task: setting.results(row)[task] for task in setting.sensitive_tasks.tasks}
-    pairs = [(f"{RAF} {setting.title}", f"{FROZEN} {setting.title}") for setting in SETTINGS]
-    comparisons = comparisons_on(results, pairs, METRICS["score"])
-    return {setting: comparisons[pair] for setting, pair in zip(SETTINGS, pairs, strict=True)}
 
 
 def _task_means(scores: Scores, tasks: Sequence[str]) -> dict[str, float]:
@@ -114,16 +100,3 @@ def _scores(setting: Setting) -> str:
     subsets = set(read_rows("task-baselines").query("subset")["task"])
     headings = {task: task_title(task) + (SUBSET if task in subsets else "") for task in setting.tasks}
     return scores_table(METRICS["score"], headings, rows, [setting.as_reported(row) for row in present if row != GELU])
-
-
-def _preregistered_comparisons() -> str:
-    sensitive = [setting.sensitive_tasks for setting in SETTINGS]
-    rows: dict[str, Sequence[Comparison]] = {
-        "**RAF minus GELU**": [setting.difference(RAF) for setting in sensitive],
-        "RAF minus frozen RAF": list(trainable_minus_frozen().values()),
-        "GELU, a quarter of the steps minus all steps": [setting.difference(QUARTER) for setting in sensitive],
-    }
-    text = f"| {' | '.join(setting.title for setting in SETTINGS)} |\n|---|---:|---:|---:|\n"
-    for title, differences in rows.items():
-        text += f"| {title} | {' | '.join(difference_cell(difference, 1) for difference in differences)} |\n"
-    return text

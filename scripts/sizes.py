@@ -2,9 +2,8 @@
 
 from evidence import PairedExperiment
 from pooled import POLY_NORM, POLY_RELU, RAF_IN_BERTS, Claim
-from study_tables import markdown, read_rows
+from study_tables import markdown
 
-from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.sizes import slope_over_sizes
 from actbench.report.numbers import millions, with_interval
 from actbench.report.spelling import spelled
@@ -14,9 +13,7 @@ def tables() -> dict[str, str]:
     """Returns the Markdown of each table after its first header cell, keyed by that cell."""
     return {
         "BERT parameters": _differences([RAF_IN_BERTS]),
-        "BERT of the study": _learning_rates("raft-sizes"),
         "GPT parameters": _differences([POLY_NORM, POLY_RELU]),
-        "GPT of the study": _learning_rates("polycom-sizes"),
     }
 
 
@@ -38,16 +35,3 @@ def _cells(claim: Claim, sizes: list[int]) -> list[str]:
     assert slope is not None
     differences = [claim.cell(by_size[size].estimate) if size in by_size else "–" for size in sizes]
     return [*differences, with_interval(slope.estimate.mean, slope.estimate.interval(), 4, "+")]
-
-
-def _learning_rates(study: str) -> str:
-    """Returns each model's steps, and each activation's learning rate and mean loss."""
-    runs = read_rows(f"{study}-runs")
-    runs = runs[runs["seed"] != GRID_SEED].sort_values("steps")
-    names = sorted(set(runs["activation"]), key=lambda name: (name not in ("gelu", "swiglu"), name))
-    lines = []
-    for (steps, model), rows in runs.groupby(["steps", "model"]):
-        by_name = [rows[rows["activation"] == name] for name in names]
-        cells = [f"{each['lr'].iloc[0]:g}, {each['validation_loss'].mean():.3f}" for each in by_name]
-        lines.append([f"`{model}`", f"{steps:,}", *cells])
-    return markdown(["steps", *(f"{spelled(name)}: learning rate, loss" for name in names)], lines)

@@ -17,8 +17,6 @@ from actbench.report.numbers import millions
 from actbench.study.schema import keys_of
 
 BERT, GPT, MIXTURE = "BERT", "decoder", "mixture of experts"  # the values of `kind` in tests.csv
-# The manual's term for each value of `start` in tests.csv.
-INITIALISATIONS = {"plain": "default init", "quiet": "zero-init", "local": "local-attention init"}
 BOOKS, LIBRARY, MIXED_TEXT = "twenty books", "387 books", "books and Wikipedia"
 BUILT_IN, DOCUMENTATION = "built-in", "Python's documentation"  # the second was the built-in corpus up to 0.8
 SIZE_STUDIES = ("raft-sizes", "polycom-sizes")  # each trains one architecture at several widths

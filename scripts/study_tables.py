@@ -111,14 +111,6 @@ def tested_alone(losses: pd.DataFrame, name: str, baseline: str) -> Comparison:
     return tested_together(losses, [(name, baseline)])[name, baseline]
 
 
-def changes_to_gelu(first: pd.DataFrame, second: pd.DataFrame, names: list[str]) -> dict[str, Comparison]:
-    """Returns how each activation's difference from GELU changes from `first` to `second`, Holm-corrected."""
-    before, after = (losses.sub(losses["gelu"], axis="index") for losses in (first, second))
-    both = after.add_suffix(" after").join(before.add_suffix(" before"))
-    comparisons = tested_together(both, [(f"{name} after", f"{name} before") for name in names])
-    return dict(zip(names, comparisons.values(), strict=True))
-
-
 def markdown(headings: list[str], lines: list[list[str]]) -> str:
     """Returns a Markdown table without its first header cell, which the page supplies."""
     text = f"| {' | '.join(headings)} |\n|{'---|' * (1 + len(headings))}\n"

@@ -1,6 +1,6 @@
 # The README's BERT, trained until it learns several GLUE tasks and SQuAD.
 # It trains on sequences of 128 tokens, at 15 tokens per parameter, and needs more prose than the built-in corpus has.
-# docs/results/raft-details.md says how it was chosen, and on which corpus.
+# docs/results/raft.md has its results, and names its corpus.
 extends: bert-pairs.yaml
 name: bert-pairs-long
 

@@ -1,5 +1,5 @@
 # The README's BERT: it pre-trains in minutes on a CPU, and then learns to compare two texts from 100 examples.
-# docs/recipes.md says how it differs from BERT, and docs/results/raft-details.md says how it was chosen.
+# docs/recipes.md says how it differs from BERT, and docs/results/raft.md says how it was chosen.
 extends: bert-local.yaml
 name: bert-pairs
 

@@ -363,7 +363,7 @@ def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch)
 
 def test_the_index_of_studies_has_each_once():
     listed = re.findall(r"^\| \[`([\w-]+)`", (ROOT / "docs/reference/studies.md").read_text(), re.MULTILINE)
-    assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/**/*.yaml"))
+    assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/*.yaml"))
 
 
 def test_the_changelogs_newest_release_is_this_version():

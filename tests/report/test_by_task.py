@@ -236,7 +236,7 @@ def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
     stated = PlannedComparison(activation="raf", against="raf (tune=fixed-activation)")
     plan = preregistered({"activation": "raf", "task": "squad"}, comparisons=(stated,))
     _, with_all, on_squad = suite_tables(compare_runs(runs, "gelu", plan))
-    page = "".join(file.read_text("utf-8") for file in ROOT.glob("docs/results/raft*.md")).replace("\\", "")
+    page = (ROOT / "docs/results/raft.md").read_text("utf-8").replace("\\", "")
     for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
         assert " | ".join(row.cells[1:]) in page
 

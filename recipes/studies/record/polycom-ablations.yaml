@@ -1,4 +1,5 @@
 # PolyCom's ablations (Zhuo et al. 2025, arXiv 2411.03884) at nano scale, with three seeds each; the paper has one.
+# We ran only 17 of its 51 runs.
 name: polycom-ablations
 title: PolyCom's ablations at nano scale
 about: >-
