@@ -1,13 +1,13 @@
 """The reference pages in docs/reference/, from the code: commands, keys, and the Python interface."""
 
 import ast
-import copy
 import importlib
 import inspect
 import json
 import re
 import textwrap
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -62,24 +62,40 @@ SETTINGS: dict[str, type[BaseModel]] = {
     "All tasks": finetuning.FinetuneSettings,
     "What SQuAD adds or changes": finetuning.SquadSettings,
 }
-PYTHON: dict[str, list[str] | None] = {  # module -> the names to document; None means its `__all__`
-    "actbench": None,
-    "actbench.trial.summary": ["TrialSummary"],
-    "actbench.trial.results": ["Result"],
-    "actbench.analysis.rows": ["Comparison"],
-    "actbench.analysis.exchange": ["Worth"],
-    "actbench.activations.swapping.swap": ["Swap", "Replacement"],
-    "actbench.activations": None,
-    "actbench.config": ["load_recipe", "dump"],
-    "actbench.training.plan": ["plan"],
-    "actbench.training.pretrain": ["pretrain"],
-    "actbench.training.loop": ["TrainingModule", "RecipeModule"],
-    "actbench.study": None,
-    "actbench.store": ["Run", "find_run", "list_runs"],
+# What users call: module -> function or class -> the class's members to show. Everything listed here is a promise.
+PYTHON: dict[str, dict[str, Sequence[str]]] = {
+    "actbench": {
+        "try_activations": [],
+        "swap": [],
+        "restore": [],
+        "parameter_groups": [],
+        "plot_activations": [],
+        "runs": [],
+        "load": [],
+        "Run": ["__init__", "metrics"],
+        "PretrainingModule": ["__init__", "load_from_checkpoint"],
+        "PretrainingData": ["__init__"],
+    },
+    "actbench.trial.summary": {
+        "TrialSummary": ["results", "first_look", "advice", "report", "failed", "to_frame", "to_markdown"]
+    },
+    "actbench.trial.results": {"Result": ["model", "label", "as_written", "at_matched_scale", "standing", "wins"]},
+    "actbench.analysis.rows": {"Comparison": ["verdict", "reason", "mean", "pairs", "sd", "p_value"]},
+    "actbench.activations.swapping.swap": {"Swap": [], "Replacement": ["name", "old"]},
+    "actbench.activations": {
+        "create": [],
+        "available": [],
+        "register": [],
+        "Activation": ["curve"],
+        "ElementwiseActivation": ["__init__", "coefficient", "spread", "terms"],
+    },
+    "actbench.config": {"load_recipe": []},
+    "actbench.training.plan": {"plan": []},
+    "actbench.training.pretrain": {"pretrain": []},
+    "actbench.training.loop": {"TrainingModule": ["__init__"]},
+    "actbench.store": {"Run": ["folder", "id", "status", "summary", "scores", "recipe"]},
 }
-# These still work, but the reference omits them. The logger has replaced `say`, and autograd has replaced `gradients`.
-OBSOLETE_ARGUMENTS = {"say", "whole_file"}
-OBSOLETE_MEMBERS = {"Activation": {"gradients", "has_gradients", "not_frozen"}, "Graph": {"trials"}}
+COMMON = 5  # an option that this many commands share is described at the top of the page
 
 
 def pages() -> dict[Path, str]:
@@ -98,7 +114,12 @@ def pages() -> dict[Path, str]:
             SETTINGS,
             "tasks",
         ),
-        "python": ["# Python interface", GENERATED, "[From Python](../python.md) has examples.", *_python()],
+        "python": [
+            "# Python interface",
+            GENERATED,
+            "[From Python](../python.md) has examples. Names that the manual does not show are internal.",
+            *_python(),
+        ],
     }
     return {DOCS / "reference" / f"{name}.md": "\n\n".join(parts) + "\n" for name, parts in texts.items()}
 
@@ -115,21 +136,56 @@ def _cell(text: str) -> str:
 
 
 def _commands() -> Iterator[str]:
-    yield "With `--json`, a command prints its result as one JSON object, and everything else goes to stderr."
-    yield "`--against` and `--baseline` are interchangeable, and so are `--out` and `--output`."
+    """Describes each command. An option is described once, for all commands or for those of one group."""
+    commands = {}
     root: Any = typer.main.get_command(app)
     for name, group in sorted(root.commands.items()):
         for word, command in getattr(group, "commands", {"": group}).items():
-            about, _, examples = inspect.cleandoc(command.help).partition("Example:")
-            yield f"## {name} {word}".strip()
-            yield _escaped(about)
-            first_example = " ".join(examples.strip().split("\n\n")[0].split())
-            if first_example:
-                yield f"```sh\n{first_example}\n```"
-            context = typer.Context(command)
-            rows = [_option(parameter, context) for parameter in command.params if "--json" not in parameter.opts]
-            if rows:
-                yield "\n".join(["| option | default | meaning |", "|---|---|---|", *rows])
+            commands[f"{name} {word}".strip()] = command
+    counts = Counter(row for command in commands.values() for row in _options(command).values())
+    common = [row for row, count in counts.items() if count >= COMMON and row.startswith("| `-")]
+
+    yield "With `--json`, a command prints its result as one JSON object, and everything else goes to stderr."
+    yield "`--against` and `--baseline` are interchangeable, and so are `--out` and `--output`."
+    yield "Many commands take some of these *common options*:"
+    yield _options_table(common)
+
+    first_with: dict[tuple[str, str], str] = {}  # (group, row) -> the command that describes the option
+    for title, command in commands.items():
+        yield f"## {title}"
+        yield from _about(command)
+        rows, shared = [], defaultdict(list)
+        for flag, row in _options(command).items():
+            first = first_with.setdefault((title.split()[0], row), title)
+            if row in common:
+                shared["Common options"].append(f"`{flag}`")
+            elif first != title and flag.startswith("-"):
+                shared[f"As in [`{first}`](#{first.replace(' ', '-')})"].append(f"`{flag}`")
+            else:
+                rows.append(row)
+        if rows:
+            yield _options_table(rows)
+        if shared:
+            yield " ".join(f"{where}: {', '.join(flags)}." for where, flags in sorted(shared.items()))
+
+
+def _about(command: Any) -> Iterator[str]:
+    """Yields a command's description, and its first example."""
+    about, _, examples = inspect.cleandoc(command.help).partition("Example:")
+    yield _escaped(about)
+    first_example = " ".join(examples.strip().split("\n\n")[0].split())
+    if first_example:
+        yield f"```sh\n{first_example}\n```"
+
+
+def _options(command: Any) -> dict[str, str]:
+    """Returns the table row of each argument and option, by its longest name."""
+    context = typer.Context(command)
+    return {max(each.opts, key=len): _option(each, context) for each in command.params if "--json" not in each.opts}
+
+
+def _options_table(rows: Sequence[str]) -> str:
+    return "\n".join(["| option | default | meaning |", "|---|---|---|", *rows])
 
 
 def _escaped(text: str) -> str:
@@ -204,28 +260,14 @@ def _python() -> Iterator[str]:
     for module_name, names in PYTHON.items():
         module = importlib.import_module(module_name)
         yield f"## `{module_name}`"
-        for name in names or module.__all__:
-            value = getattr(module, name)
-            if inspect.ismodule(value) or (inspect.isclass(value) and issubclass(value, BaseModel)):
-                continue  # a module has its own section, and configuration keys have their own pages
-            node = _definition(value)
+        for name, members in names.items():
+            node = _definition(getattr(module, name))
             yield f"### `{name}`"
             if isinstance(node, ast.FunctionDef):
                 yield f"```python\n{_signature(node)}\n```"
-            yield _description(node)
-            if isinstance(node, ast.ClassDef) and (members := "\n".join(_members(node))):
-                yield members
-
-
-def _description(definition: ast.FunctionDef | ast.ClassDef) -> str:
-    """The docstring, without the sentences about obsolete arguments."""
-    paragraphs = []
-    for paragraph in (ast.get_docstring(definition) or "").split("\n\n"):
-        sentences = re.split(r"(?<=\.)(?=\s)", paragraph)
-        current = [text for text in sentences if OBSOLETE_ARGUMENTS.isdisjoint(re.findall(r"`(\w+)`", text))]
-        if current:
-            paragraphs.append("".join(current))
-    return "\n\n".join(paragraphs)
+            yield ast.get_docstring(node) or ""
+            if members:
+                yield "\n".join(_member(node, member) for member in members)
 
 
 def _signature(function: ast.FunctionDef) -> str:
@@ -240,36 +282,19 @@ def _signature(function: ast.FunctionDef) -> str:
 
 def _arguments(function: ast.FunctionDef) -> str:
     """Formats the arguments as in PEP 8, with spaces around the = of an annotated argument."""
-    return re.sub(r"(: [^=]*)=", r"\1 = ", ast.unparse(_without_obsolete(function.args)))
+    return re.sub(r"(: [^=]*)=", r"\1 = ", ast.unparse(function.args))
 
 
-def _without_obsolete(arguments: ast.arguments) -> ast.arguments:
-    """Removes obsolete arguments. They still occupy their positions, so later arguments are shown as keyword-only."""
-    shown = copy.deepcopy(arguments)
-    while any(argument.arg in OBSOLETE_ARGUMENTS for argument in shown.args):
-        shown.kwonlyargs.insert(0, shown.args.pop())
-        shown.kw_defaults.insert(0, shown.defaults.pop())
-    for i, argument in reversed(list(enumerate(shown.kwonlyargs))):
-        if argument.arg in OBSOLETE_ARGUMENTS:
-            del shown.kwonlyargs[i], shown.kw_defaults[i]
-    return shown
-
-
-def _members(cls: ast.ClassDef) -> Iterator[str]:
-    """A list item for each public attribute, and for each public method that has a docstring."""
+def _member(cls: ast.ClassDef, name: str) -> str:
+    """Returns the list item for one of a class's attributes, properties or methods."""
     for member in cls.body:
-        if isinstance(member, ast.AnnAssign) and _is_listed(ast.unparse(member.target), cls):
-            yield f"- `{ast.unparse(member.target)}: {ast.unparse(member.annotation)}`"
-        if not isinstance(member, ast.FunctionDef):
-            continue
-        about = " ".join((ast.get_docstring(member) or "").split())
-        arguments = re.sub(r"^(self|cls)(, )?", "", _arguments(member))
-        is_property = any("property" in ast.unparse(decorator) for decorator in member.decorator_list)
-        if member.name == "__init__":
-            yield f"- `{cls.name}({arguments})`"
-        elif about and _is_listed(member.name, cls):
-            yield f"- `{member.name}{'' if is_property else f'({arguments})'}`: {about}"
-
-
-def _is_listed(member: str, cls: ast.ClassDef) -> bool:
-    return not member.startswith("_") and member not in OBSOLETE_MEMBERS.get(cls.name, ())
+        if isinstance(member, ast.AnnAssign) and ast.unparse(member.target) == name:
+            return f"- `{name}: {ast.unparse(member.annotation)}`"
+        if isinstance(member, ast.FunctionDef) and member.name == name:
+            arguments = re.sub(r"^(self|cls)(, )?", "", _arguments(member))
+            if name == "__init__":
+                return f"- `{cls.name}({arguments})`"
+            is_property = any("property" in ast.unparse(decorator) for decorator in member.decorator_list)
+            about = " ".join((ast.get_docstring(member) or "").split())
+            return f"- `{name}{'' if is_property else f'({arguments})'}`" + (f": {about}" if about else "")
+    raise LookupError(f"PYTHON lists {cls.name}.{name}, which does not exist")

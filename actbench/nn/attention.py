@@ -183,7 +183,7 @@ class Attention(nn.Module):
 
         The kernel never stores the (T, T) weights. But on a CPU it multiplies head by head, which is slow for short
         sequences: at 128 tokens on Zen 5, a GPT's forward and backward passes take four to five times as long
-        (docs/speed.md).
+        (benchmarks/fused_attention.py).
         """
         if self.dropout.active:
             return self.fused_dropout
