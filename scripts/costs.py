@@ -34,7 +34,8 @@ def _ladder() -> str:
     for rung, file in enumerate((settings.LONG_RECIPES["muon"], *settings.HIGHER_RUNGS), start=1):
         recipe, counts = load_recipe(file), counts_of(str(file))
         fetched = getattr(recipe.corpus, "max_tokens", None) or 0
-        disk = RUNS_PER_SIZE * footprint.STORED_BYTES * counts["parameters"] + footprint.packing_bytes(recipe, fetched)
+        disk = RUNS_PER_SIZE * footprint.stored_bytes(recipe) * counts["parameters"]
+        disk += footprint.packing_bytes(recipe, fetched)
         memory, hours, download = "runs on a CPU", "", "none"
         if rung > ladder.CPU_RUNGS:
             needs = [footprint.memory_bytes(recipe, "bf16", splits) for splits in footprint.possible_oom_splits(recipe)]

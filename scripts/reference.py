@@ -228,7 +228,9 @@ def _keys(section: type[BaseModel]) -> str:
     """Returns a table of the keys that the section defines, without inherited keys. A key's docstring describes it."""
     types = section.model_json_schema()["properties"]
     rows = ["| key | type | default | meaning |", "|---|---|---|---|"]
-    for key, text in pairwise(_definition(section).body):
+    # Each optimiser defines its keys in a base class of `optimizer`.
+    parts = [*reversed(section.__bases__), section] if section is schema.OptimizerSection else [section]
+    for key, text in pairwise(line for part in parts for line in _definition(part).body):
         if isinstance(key, ast.AnnAssign) and isinstance(key.target, ast.Name):
             name, field = key.target.id, section.model_fields[key.target.id]
             default = field.get_default(call_default_factory=True)

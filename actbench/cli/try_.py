@@ -69,7 +69,7 @@ def try_(
     margin: MarginOption = None,
     optimizer: Annotated[
         str | None,
-        typer.Option(help="muon (default) or adamw. Both train the same GPT, each at its own learning rate."),
+        typer.Option(help="The optimiser, such as adamw. Default: muon. Each trains the GPT at its own learning rate."),
     ] = None,
     changes: SetOption = None,
     jobs: Annotated[

@@ -2,14 +2,16 @@
 
 from typing import Annotated, Any, Literal
 
-from pydantic import Field, Strict, model_validator
+from pydantic import Field, model_validator
 
 from actbench.config.model import Selector
+from actbench.config.optimizers import OPTIMIZERS, Optimizer
 from actbench.config.section import Fraction, NonNegativeFloat, Positive, PositiveFloat, Section, Several
 
 LR_KEY = "optimizer.lr"
 COEFFICIENT_LR_KEY = "optimizer.activation.lr"
 LR_KEYS = (LR_KEY, COEFFICIENT_LR_KEY, "optimizer.activation.lr_multiplier")  # in the order in which they are tuned
+MATRIX_LR_KEYS = tuple(f"optimizer.{each.lr_key}" for each in OPTIMIZERS.values() if each.lr_key)
 
 
 class ActivationOptimizer(Section):
@@ -69,26 +71,18 @@ class ActivationOptimizerOverride(Selector, ActivationOptimizer):
         return base.model_copy(update=resets | changes)
 
 
-Beta = Annotated[float, Field(ge=0, lt=1)]
-
-
-class OptimizerSection(Section):
-    """AdamW (Loshchilov & Hutter 2019), alone or with Muon (Jordan et al. 2024)."""
-
-    kind: Literal["adamw", "muon"] = "adamw"
-    """`muon`: [Muon](#muon) for the weight matrices of the Transformer blocks, and AdamW for everything else"""
+class _Choice(Section):
+    kind: Literal[*OPTIMIZERS] = "adamw"  # type: ignore[valid-type]
+    """the optimiser. `muon`: [Muon](#muon) for the weight matrices of the Transformer blocks, and AdamW for everything
+    else"""
     lr: PositiveFloat = 1e-3
     """peak learning rate"""
-    muon_lr: PositiveFloat | None = None
-    """peak learning rate of Muon, whose steps are scaled to the size of AdamW's; null: `lr`"""
-    muon_momentum: Beta = 0.95
-    """Muon's momentum, with `kind: muon`. Runs of a few hundred steps do better with a lower value"""
-    betas: Annotated[tuple[Beta, Beta], Strict(False)] = (0.9, 0.98)
-    """AdamW's betas"""
-    eps: PositiveFloat = 1e-8
-    """AdamW's epsilon"""
-    eps_before_bias_correction: bool = False
-    """adds `eps` before Adam's bias correction, like the AdamW of `transformers` 4; early steps are then smaller"""
+
+
+# pydantic lists the keys of the last base class first. The order of the keys is part of a trial's name.
+class OptimizerSection(*(optimizer.keys for optimizer in OPTIMIZERS.values()), _Choice):  # type: ignore[misc]
+    """The keys that all optimisers share, and those of each optimiser in optimizers.py."""
+
     weight_decay: NonNegativeFloat = 0.01
     """weight decay of the weight matrices"""
     clip_norm: PositiveFloat | None = 1.0
@@ -99,10 +93,24 @@ class OptimizerSection(Section):
     """overrides of `activation` for individual layers"""
 
     @model_validator(mode="after")
-    def _muon_lr_needs_muon(self) -> OptimizerSection:
-        if self.muon_lr is not None and self.kind != "muon":
-            raise ValueError("muon_lr: only with kind muon")
+    def _keys_fit_the_kind(self) -> OptimizerSection:
+        for optimizer in OPTIMIZERS.values():
+            for key in optimizer.exclusive_keys:
+                if getattr(self, key) is not None and optimizer not in self.in_use:
+                    raise ValueError(f"{key}: only with kind {optimizer.kind}")
         return self
+
+    @property
+    def in_use(self) -> list[Optimizer]:
+        """The optimiser that `kind` names, followed by AdamW if that trains the other parameters."""
+        chosen = OPTIMIZERS[self.kind]
+        return [chosen, OPTIMIZERS["adamw"]] if chosen.matrices_only else [chosen]
+
+    @property
+    def matrix_lr(self) -> float:
+        """The peak learning rate of an optimiser that trains only the blocks' weight matrices."""
+        key = OPTIMIZERS[self.kind].lr_key
+        return float((key and getattr(self, key)) or self.lr)
 
 
 class ScheduleSection(Section):

@@ -25,6 +25,7 @@ from actbench.config.optimizer import (
     OptimizerSection,
     ScheduleSection,
 )
+from actbench.config.optimizers import OPTIMIZERS
 from actbench.config.section import Fraction, Integer, Positive, PositiveFloat, Section
 
 __all__ = [
@@ -228,7 +229,7 @@ class Recipe(Section):
     budget: BudgetSection
     """the training length, in steps, tokens or minutes"""
     optimizer: OptimizerSection = OptimizerSection()
-    """AdamW or Muon, and its settings"""
+    """the optimiser and its settings"""
     schedule: ScheduleSection = ScheduleSection()
     """the learning-rate schedule"""
     validation: ValidationSection = ValidationSection()
@@ -269,8 +270,9 @@ class Recipe(Section):
             accumulate = math.gcd(per_process, self.batch.accumulate)
             hint = "change batch.sequences or hardware.devices" if extra else f"set batch.accumulate to {accumulate}"
             raise ValueError(f"hardware: {processes} processes cannot split {shared} evenly: {hint}")
-        if self.optimizer.kind == "muon" and self.hardware.strategy == "fsdp":
-            raise ValueError("optimizer.kind muon needs whole matrices, which fsdp splits: use hardware.strategy ddp")
+        if OPTIMIZERS[self.optimizer.kind].matrices_only and self.hardware.strategy == "fsdp":
+            needs = f"optimizer.kind {self.optimizer.kind} needs whole matrices, which fsdp splits"
+            raise ValueError(f"{needs}: use hardware.strategy ddp")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
         if self.batch.echo and self.batch.separate_documents:

@@ -8,6 +8,7 @@
     draws.py             a key in exported studies that chose how training examples were sampled
     outer_space.py       results on tasks whose texts were tokenised with the white space around them
     module_paths.py      the former import paths of the shipped studies' activations
+    trial_names.py       the recipe keys that a trial's name hashes even at their defaults
 
 Any package may import from here. Old Trainer checkpoints and old swapped models each take only a few lines to read, so
 that code stays next to the current readers.

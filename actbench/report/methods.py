@@ -18,6 +18,7 @@ from actbench.analysis.results import Results
 from actbench.analysis.rows import finished
 from actbench.analysis.tuning import is_extrapolated
 from actbench.config.optimizer import COEFFICIENT_LR_KEY, LR_KEY
+from actbench.config.optimizers import Optimizer
 from actbench.config.placement import has_custom_block, short_name
 from actbench.config.schema import GptSection
 from actbench.errors import BadInput
@@ -205,11 +206,11 @@ def _removed_copies(models: Sequence[Model]) -> Iterator[str]:
 
 def _optimizer(run: Run) -> str:
     optimizer, schedule = run.recipe.optimizer, run.recipe.schedule
-    name = "AdamW"
-    if optimizer.kind == "muon":
-        lr = f"peak learning rate {optimizer.muon_lr:g}, " if optimizer.muon_lr else ""
-        name = f"Muon for its weight matrices ({lr}momentum {optimizer.muon_momentum:g}), and otherwise AdamW"
-    settings = [f"β = ({optimizer.betas[0]:g}, {optimizer.betas[1]:g})", f"weight decay {optimizer.weight_decay:g}"]
+    *for_matrices, for_the_rest = optimizer.in_use
+    name = for_the_rest.title
+    for each in for_matrices:
+        name = f"{each.title} for its weight matrices ({', '.join(_own_settings(each, run))}), and otherwise {name}"
+    settings = [*_own_settings(for_the_rest, run), f"weight decay {optimizer.weight_decay:g}"]
     if optimizer.clip_norm:
         settings.append(f"gradient clipping at {optimizer.clip_norm:g}")
     end = f"{schedule.final_fraction * 100:g}% of its peak" if schedule.final_fraction else "zero"
@@ -221,6 +222,12 @@ def _optimizer(run: Run) -> str:
     if schedule.warmup_fraction:
         decay = f"a warm-up over {schedule.warmup_fraction * 100:g}% of training and then {decay}"
     return f"uses {name} ({', '.join(settings)}) in {run.info['hardware']['precision']}, with {decay}"
+
+
+def _own_settings(optimizer: Optimizer, run: Run) -> Iterator[str]:
+    for name, value in optimizer.shown_settings(run.recipe.optimizer).items():
+        if value is not None:
+            yield f"{'β =' if name == 'betas' else name} {tuple(value) if isinstance(value, list) else value}"
 
 
 def _coefficients(models: Sequence[Model]) -> Iterator[str]:

@@ -246,7 +246,7 @@ def _pretraining(node: Node, progress: Progress, timings: Sequence[Timing], jobs
         "tokens": tokens,
         "flops": tokens * plan.model["flops_per_token"],
         "memory_bytes": int(memory),
-        "disk_bytes": footprint.STORED_BYTES * node.parameters,
+        "disk_bytes": footprint.stored_bytes(recipe) * node.parameters,
     }
 
 

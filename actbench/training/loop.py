@@ -31,8 +31,7 @@ from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
 from actbench.training.divergence import UpdateGuard, watch_finite
 from actbench.training.module import RecipeModule
-from actbench.training.optimization.muon import muon_dtype
-from actbench.training.optimization.optimizer import move_learning_rates
+from actbench.training.optimization.optimizer import move_learning_rates, optimizer_dtype
 from actbench.training.runtime.compiler_guard import CompilerGuard
 from actbench.training.runtime.distributed import average_unsharded_gradients
 from actbench.training.runtime.footprint import possible_oom_splits
@@ -69,7 +68,7 @@ class Loop(ABC):
         if hardware.strategy != "fsdp":  # FSDP moves a block at a time: the whole model may not fit
             module.to(fabric.device)
         self.compiler = CompilerGuard(module, fabric, hardware, self.compile_key)
-        module.muon_dtype = muon_dtype(hardware.device, hardware.precision)
+        module.optimizer_dtype = optimizer_dtype(hardware.device, hardware.precision)
         self.optimizer = module.configure_optimizers()
         move_learning_rates(self.optimizer, fabric.device)
         self.guard = UpdateGuard(self.optimizer, fabric.device)

@@ -64,16 +64,16 @@ class RecipeModule(pl.LightningModule):
         self.world = world
         self.losses: list[Tensor] = []
         self.expert_loads: list[Tensor] | None = None  # one per router, averaged over the whole step
-        self.muon_dtype = torch.float32  # for Muon's matrix products; see `muon_dtype` in optimization/muon.py
+        self.optimizer_dtype = torch.float32  # for the optimiser's own matrix products
         self.oom_splits = 1  # forward passes per micro-batch; above 1 if a micro-batch does not fit into memory
 
     def setup(self, stage: str) -> None:
         """Raises TypeError. Only a Trainer calls this hook, and it would train without the schedule and clipping."""
         raise TypeError("under a Trainer, use actbench.training.loop.TrainingModule instead of RecipeModule")
 
-    def configure_optimizers(self) -> torch.optim.AdamW:
-        """Returns AdamW, or Muon combined with AdamW, with the recipe's parameter groups."""
-        return make_optimizer(self.model, self.recipe.optimizer, self.muon_dtype)
+    def configure_optimizers(self) -> Optimizer:
+        """Returns the recipe's optimiser, with its parameter groups."""
+        return make_optimizer(self.model, self.recipe.optimizer, self.optimizer_dtype)
 
     def begin_step(
         self, optimizer: Optimizer, step: int, progress: float, batch: Batch, autocast: Autocast = nullcontext

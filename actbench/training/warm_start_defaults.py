@@ -16,6 +16,7 @@ from typing import Any
 from actbench.activations import has_coefficients
 from actbench.config import Recipe
 from actbench.config.finetuning import WHITENED_LR
+from actbench.config.optimizer import LR_KEY, MATRIX_LR_KEYS
 from actbench.config.placement import POOLER, coefficient_settings, placement
 from actbench.config.reading import yaml_source
 from actbench.config.reading.resolve import read_chain
@@ -115,16 +116,13 @@ def with_parents_finetuning(source: Source, choices: Choices, parent: Run) -> So
 
 def with_published_lrs(recipe: Recipe, choices: Choices, parent: Run) -> Recipe:
     """Lowers learning rates that are high enough to cause catastrophic forgetting in a published model."""
-    finetuning_lr = parent.recipe.finetuning.lr
-    for name, key, safe in (
-        ("optimizer", "lr", PUBLISHED_LR),
-        ("optimizer", "muon_lr", None),
-        ("finetuning", "lr", finetuning_lr),
-    ):
+    safe_lrs = {LR_KEY: PUBLISHED_LR, **dict.fromkeys(MATRIX_LR_KEYS), "finetuning.lr": parent.recipe.finetuning.lr}
+    for dotted_key, safe in safe_lrs.items():
+        name, key = dotted_key.split(".")
         section = getattr(recipe, name)
         lr = getattr(section, key)
         if lr is not None and lr > HIGHEST_LR:
-            decided = choices.decide(f"{name}.{key}", lr, safe, "a published model")
+            decided = choices.decide(dotted_key, lr, safe, "a published model")
             recipe = recipe.model_copy(update={name: section.model_copy(update={key: decided})})
     return recipe
 

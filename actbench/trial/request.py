@@ -14,6 +14,7 @@ from actbench.activations.options import looks_like_block
 from actbench.activations.registry import is_built_in
 from actbench.analysis.verdicts import DEFAULT_SEEDS, MARGIN
 from actbench.config import ActivationSpec, Recipe, load_recipe
+from actbench.config.optimizer import MATRIX_LR_KEYS
 from actbench.config.placement import activation_spec, short_name
 from actbench.config.reading.resolve import Source, apply_overrides
 from actbench.store.index import flat
@@ -25,7 +26,7 @@ from actbench.trial.settings import FALLBACK_RECIPE, Setting, budget_of, optimiz
 
 VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # the validation schedule if --steps or --minutes sets the length
 # An override applies to every rung of a ladder, and no value of these keys suits them all.
-RUNG_KEYS = ("name", "model.n_layers", "model.d_model", "model.d_ff", "budget.minutes", "optimizer.muon_lr")
+RUNG_KEYS = ("name", "model.n_layers", "model.d_model", "model.d_ff", "budget.minutes", *MATRIX_LR_KEYS)
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from actbench.errors import BadInput, Problem
 from actbench.files import runs_folder, user_path
 from actbench.study.graph import open_study
 from actbench.study.launchers.pool import idle
-from actbench.training.runtime.footprint import STORED_BYTES
+from actbench.training.runtime.footprint import stored_bytes
 from actbench.trial.checks import check_finished_runs, check_trial
 from actbench.trial.defaults import resolved
 from actbench.trial.ladder import with_rungs
@@ -88,8 +88,9 @@ def try_activations(
         trial, file = plan_trial(trial, machine)
         study = open_study(file, machine.runs)
         check_finished_runs(study)
-        parameters = sum(node.parameters for node in study.nodes if not node.run.is_finished)
-        check_disk(machine.runs, STORED_BYTES * parameters, "name another disk with --runs")
+        unfinished = [node for node in study.nodes if not node.run.is_finished]
+        n_bytes = sum(stored_bytes(node.plan.recipe) * node.parameters for node in unfinished)
+        check_disk(machine.runs, n_bytes, "name another disk with --runs")
         stages = Stages(trial, study, machine, on_progress)
         outcome = stages.run()
     results = results_of(trial, stages.needed.extended(), outcome.results)

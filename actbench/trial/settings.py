@@ -9,10 +9,13 @@ from operator import attrgetter
 from pathlib import Path
 
 from actbench.config import Recipe, load_recipe
+from actbench.config.optimizers import OPTIMIZERS
+from actbench.config.shipped import TRY_LONG, TRY_SHORT
 from actbench.errors import BadInput, Problem
 
-SHORT_RECIPES = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # short runs, by optimiser
-LONG_RECIPES = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # long runs
+_SUFFIXES = {"muon": ""} | {kind: f"-{kind}" for kind in OPTIMIZERS if kind != "muon"}
+SHORT_RECIPES = {kind: Path(TRY_SHORT + suffix) for kind, suffix in _SUFFIXES.items()}  # short runs, by optimiser
+LONG_RECIPES = {kind: Path(TRY_LONG + suffix) for kind, suffix in _SUFFIXES.items()}
 # Rung 1 is in LONG_RECIPES. The three largest are the models of the study `fineweb`.
 HIGHER_RUNGS = tuple(map(Path, ("ladder/430k", "fineweb/13m", "fineweb/37m", "fineweb/124m")))
 FALLBACK_RECIPE = Path("femto/gpt")  # the fallback for overrides that are incompatible with SHORT_RECIPES
@@ -32,7 +35,6 @@ class Setting:
         return load_recipe(self.file, self.changes)
 
     def changed(self, *changes: str) -> Setting:
-        """Returns the setting with further overrides."""
         return Setting(self.file, (*self.changes, *changes))
 
 
@@ -81,8 +83,9 @@ def with_robustness_checks(first: Setting) -> list[Setting]:
         raise BadInput(Problem("needs a budget in steps or tokens", "--thorough", hint="--steps 1000"))
     longer = [*budget_of(LONGER * recipe.total_steps), f"name={recipe.name}-longer"]
     longer.append(f"validation.every_steps={LONGER * recipe.validation.every_steps}")
-    other = "adamw" if recipe.optimizer.kind == "muon" else "muon"
-    with_other = first.changed(f"optimizer.kind={other}", "optimizer.muon_lr=", f"name={recipe.name}-{other}")
+    other = "muon" if recipe.optimizer.kind == "adamw" else "adamw"
+    unset = [f"optimizer.{key}=" for key in OPTIMIZERS[recipe.optimizer.kind].exclusive_keys]
+    with_other = first.changed(f"optimizer.kind={other}", *unset, f"name={recipe.name}-{other}")
     return [first, first.changed(*longer), doubling_widths(first, 2)[1], with_other]
 
 

@@ -9,7 +9,7 @@ from actbench.config import load_recipe
 from actbench.nn.build import build
 from actbench.training.optimization import muon
 from actbench.training.optimization.muon import MUON, orthogonalized
-from actbench.training.optimization.optimizer import make_optimizer
+from actbench.training.optimization.optimizer import make_optimizer, optimizer_dtype
 from support.faults import refusal
 from support.pretraining import killed_after, results, train
 
@@ -105,7 +105,7 @@ def test_what_cannot_work_is_refused():
 def test_it_computes_in_bf16_only_in_a_bf16_run_on_a_gpu(monkeypatch, device, precision, dtype):
     recipe = load_recipe(Path("pico/gpt"), ["optimizer.kind=muon"])
     model = build(recipe.model, 300, 16, seed=0)
-    optimizer = make_optimizer(model, recipe.optimizer, muon.muon_dtype(device, precision))
+    optimizer = make_optimizer(model, recipe.optimizer, optimizer_dtype(device, precision))
     dtypes = set()
     monkeypatch.setattr(muon, "orthogonalized", lambda matrices: dtypes.add(matrices.dtype) or matrices)
     tokens = torch.arange(16)[None]

@@ -17,10 +17,10 @@ from actbench.config import FinetuneSettings, SquadSettings, load_recipe
 from actbench.config.reading.resolve import read_chain, validate
 from actbench.config.shipped import shipped
 from actbench.legacy.compat import folder_of
+from actbench.legacy.trial_names import hashed_yaml
 from actbench.store.index import flat
 from actbench.study import Study
 from actbench.training.finetuning.plan import FinetunePlan
-from actbench.trial.names import without_later_keys
 from actbench.trial.request import Trial
 
 PINNED = yaml.safe_load(Path(__file__).with_name("run_names.yaml").read_text(encoding="utf-8"))
@@ -106,13 +106,19 @@ def test_the_finetunings_of_a_shipped_protocol_keep_their_names(protocol, tmp_pa
 
 
 def test_a_trial_keeps_its_name():
-    """It hashes the whole recipe, so `Trial.name` must leave out each new key."""
     assert Trial(("relu2",), ("gelu", "swiglu"), minutes=10.0).name == "try-relu2-86b0b358"
+
+
+def test_a_key_that_is_newer_than_try_is_in_a_trials_name_unless_it_is_at_its_default():
+    def batch(*changes):
+        return yaml.safe_load(hashed_yaml(load_recipe(Path("femto/gpt"), changes)))["batch"]
+
+    assert "echo" not in batch("batch.echo=0.0") and batch("batch.echo=0.5") == batch() | {"echo": 0.5}
 
 
 def test_a_trial_that_starts_from_a_run_hashes_only_the_released_keys_of_its_start():
     recipe = load_recipe(Path("femto/gpt"), ["start={run: parent, weights: abc}"])
-    assert yaml.safe_load(without_later_keys(recipe))["start"] == {"run": "parent", "weights": "abc"}
+    assert yaml.safe_load(hashed_yaml(recipe))["start"] == {"run": "parent", "weights": "abc"}
 
 
 @pytest.mark.parametrize("subject", PINNED["defaults"])

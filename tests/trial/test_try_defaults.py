@@ -3,12 +3,12 @@
 import shlex
 import shutil
 from pathlib import Path
-from typing import get_args
 
 import pytest
 
 from actbench import try_activations
-from actbench.config.optimizer import OptimizerSection
+from actbench.config import load_recipe
+from actbench.config.optimizers import OPTIMIZERS
 from actbench.config.shipped import FOLDER
 from actbench.study import load_study
 from actbench.trial.machine import Machine
@@ -125,5 +125,5 @@ def test_a_recipe_means_the_same_however_it_is_named(asked):
 
 
 def test_every_optimiser_has_a_short_and_a_long_decoder():
-    kinds = get_args(OptimizerSection.model_fields["kind"].annotation)
-    assert set(kinds) == set(SHORT_RECIPES) == set(LONG_RECIPES)
+    for kind in OPTIMIZERS:
+        assert load_recipe(SHORT_RECIPES[kind]).optimizer.kind == load_recipe(LONG_RECIPES[kind]).optimizer.kind == kind

@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from actbench.config.shipped import shipped
+from actbench.config.shipped import derived_recipes, shipped
 from actbench.errors import BadInput, Problem, closest_name
 from actbench.files import read_text
 
@@ -123,6 +123,8 @@ def _hint(message: str, mark: Any, name: str) -> str:
 
 def read(path: Path) -> Source:
     """Reads a YAML file. Raises BadInput when it is missing, unreadable or malformed."""
+    if derived := derived_recipes().get(path):
+        return parse(derived, str(path))
     if path.exists():
         return parse(read_text(path), str(path))
     raise BadInput(Problem("no such file", where=str(path), hint=_other_files(path), kind="no file"))

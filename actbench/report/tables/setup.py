@@ -10,6 +10,7 @@ from actbench.analysis.observe import epochs_of
 from actbench.analysis.results import Results
 from actbench.analysis.rows import Setup
 from actbench.config.corpus import Corpus
+from actbench.config.optimizers import OPTIMIZERS
 from actbench.config.schema import GptSection, Recipe
 from actbench.config.section import Section
 from actbench.report.declared import declared_by
@@ -221,13 +222,13 @@ def _vocabulary(run: Run) -> int:
 
 def _optimizer(recipe: Recipe) -> Settings:
     optimizer, schedule = recipe.optimizer, recipe.schedule
-    is_muon = optimizer.kind == "muon"
-    return {
-        "optimiser": "Muon and AdamW" if is_muon else "AdamW",
-        "peak learning rate": optimizer.lr,
-        "peak learning rate of Muon": (optimizer.muon_lr or optimizer.lr) if is_muon else None,
-        "momentum of Muon": optimizer.muon_momentum if is_muon else None,
-        "betas of AdamW": list(optimizer.betas),
+    settings: Settings = {"optimiser": join(each.title for each in optimizer.in_use)}
+    settings["peak learning rate"] = optimizer.lr
+    for each in reversed(OPTIMIZERS.values()):
+        own_lr = {"peak learning rate": optimizer.matrix_lr} if each.matrices_only else {}
+        for name, value in (each.shown_settings(optimizer) | own_lr).items():
+            settings[f"{name} of {each.title}"] = value if each in optimizer.in_use else None
+    return settings | {
         "weight decay": optimizer.weight_decay,
         "gradient clipping": optimizer.clip_norm or "none",
         "schedule": schedule.kind,

@@ -1,1 +1,1 @@
-"""The optimiser: parameter groups, the learning rate schedule, Muon, and the handling of activation coefficients."""
+"""Parameter groups, the learning rate schedule, activation coefficients, and a file for each `optimizer.kind`."""

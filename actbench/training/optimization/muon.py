@@ -16,11 +16,14 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from actbench.config.schema import OptimizerSection
 from actbench.nn.attention import Attention
 from actbench.nn.block import FeedForward
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import MixtureOfExperts
+from actbench.training.optimization.adamw import adamw_arguments
 from actbench.training.optimization.any_model import is_users_model, layer_matrices
+from actbench.training.optimization.optimizer import parameter_groups
 
 MUON = "muon"  # the name of the group of parameters that Muon trains
 ITERATIONS, COEFFICIENTS = 5, (3.4445, -4.7750, 2.0315)  # of the Newton-Schulz iteration, as Jordan et al. tuned them
@@ -35,6 +38,12 @@ NEGLIGIBLE = 1e-25
 # Maps a parameter to functions that each return a view of one matrix in it. A user's block may fuse the gate and up
 # projections into one parameter, and each projection needs its own update.
 Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
+
+
+def build(model: nn.Module, section: OptimizerSection, dtype: torch.dtype) -> torch.optim.Optimizer:
+    views = block_matrices(model)
+    groups = parameter_groups(model, section, own_matrices=views)
+    return AdamWWithMuon(groups, momentum=section.muon_momentum, views=views, dtype=dtype, **adamw_arguments(section))
 
 
 class AdamWWithMuon(torch.optim.AdamW):
@@ -98,11 +107,6 @@ class AdamWWithMuon(torch.optim.AdamW):
         momentum.lerp_(gradient.nan_to_num_(0, 0, 0), gradient_share)  # even with a share of 0, a NaN would get in
         torch.hardshrink(momentum, NEGLIGIBLE, out=momentum)
         return gradient.lerp(momentum, self.momentum)
-
-
-def muon_dtype(device: str, precision: str) -> torch.dtype:
-    """Returns bf16 for a bf16 run on an NVIDIA GPU, following Muon's reference code, and fp32 otherwise."""
-    return torch.bfloat16 if (device, precision) == ("cuda", "bf16") else torch.float32
 
 
 def orthogonalized(matrices: Tensor) -> Tensor:

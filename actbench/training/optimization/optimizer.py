@@ -1,6 +1,8 @@
 """Builds the optimiser and its parameter groups, and implements the learning rate schedule."""
 
 import math
+from collections.abc import Collection
+from importlib import import_module
 from typing import Any
 
 import torch
@@ -12,16 +14,28 @@ from actbench.config.placement import format_slots
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
 from actbench.nn.custom_block import custom_coefficients
 from actbench.training.optimization.any_model import activations_of, settings_by_slot
-from actbench.training.optimization.muon import MUON, AdamWWithMuon, block_matrices
 
 
 def make_optimizer(
-    model: nn.Module, section: OptimizerSection, muon_dtype: torch.dtype = torch.float32
-) -> torch.optim.AdamW:
-    """Returns fused AdamW with parameter groups for matrices, vectors and activation coefficients.
+    model: nn.Module, section: OptimizerSection, dtype: torch.dtype = torch.float32
+) -> torch.optim.Optimizer:
+    """Calls `build` in the file that `section.kind` names. `dtype` is for the optimiser's own matrix products."""
+    optimizer: torch.optim.Optimizer = import_module(f"{__package__}.{section.kind}").build(model, section, dtype)
+    return optimizer
 
-    Matrices have weight decay, and vectors do not. If `section` selects Muon, the blocks' weight matrices form their
-    own group.
+
+def optimizer_dtype(device: str, precision: str) -> torch.dtype:
+    """Returns bf16 for a bf16 run on an NVIDIA GPU, following Muon's reference code, and fp32 otherwise."""
+    return torch.bfloat16 if (device, precision) == ("cuda", "bf16") else torch.float32
+
+
+def parameter_groups(
+    model: nn.Module, section: OptimizerSection, own_matrices: Collection[Tensor] = ()
+) -> list[dict[str, Any]]:
+    """Returns the groups of matrices, vectors and activation coefficients.
+
+    Matrices have weight decay, and vectors do not. The `own_matrices` of an optimiser that trains only matrices form a
+    further group, which is named after it.
 
     Coefficients with equal settings share a group, which is named "activation" or after its layers. Frozen coefficients
     are in no group. Whitened (preconditioned) coefficients have one group per activation site ("slot"), to which
@@ -32,20 +46,15 @@ def make_optimizer(
     """
     coefficients = set(nn.ModuleList(activations_of(model).values()).parameters())
     trained = [p for p in model.parameters() if p.requires_grad and p not in coefficients]
-    for_muon = block_matrices(model) if section.kind == "muon" else {}
-    others = [p for p in trained if p not in for_muon]
+    others = [p for p in trained if p not in own_matrices]
     decayed = {p for p in others if p.ndim >= 2} - custom_coefficients(model)
     groups = [
         _group("matrices", [p for p in others if p in decayed], section.lr, section.weight_decay),
         _group("vectors", [p for p in others if p not in decayed], section.lr, 0.0),
         *_activation_groups(model, section),
-        _group(MUON, [p for p in trained if p in for_muon], section.muon_lr or section.lr, section.weight_decay),
+        _group(section.kind, [p for p in trained if p in own_matrices], section.matrix_lr, section.weight_decay),
     ]
-    groups = [group for group in groups if group["params"]]
-    adamw: dict[str, Any] = {"betas": section.betas, "eps": section.eps, "fused": True}
-    if section.kind == "muon":
-        return AdamWWithMuon(groups, momentum=section.muon_momentum, views=for_muon, dtype=muon_dtype, **adamw)
-    return torch.optim.AdamW(groups, **adamw)
+    return [group for group in groups if group["params"]]
 
 
 def plain_adamw(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
@@ -150,7 +159,7 @@ def set_eps(optimizer: torch.optim.Optimizer, section: OptimizerSection, step: i
     torch divides by sqrt(v / c) + eps, where c = 1 - beta2^t. Adding eps before the correction means dividing by
     (sqrt(v) + eps) / sqrt(c), which is torch's formula with eps replaced by eps / sqrt(c).
     """
-    if section.eps_before_bias_correction:
+    if section.eps_before_bias_correction and isinstance(optimizer, torch.optim.AdamW):
         for group in optimizer.param_groups:
             t = max(1, step + 1 - (group["unfreeze_after"] or 0))
             group["eps"] = section.eps / math.sqrt(1 - section.betas[1] ** t)

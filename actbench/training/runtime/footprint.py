@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 
 from actbench.config import Recipe
+from actbench.config.optimizers import OPTIMIZERS
 from actbench.config.schema import TokenizerSection
 from actbench.data.hub import tokenizer_path
 from actbench.data.tokens import tokenizer as tokenizing
@@ -21,13 +22,9 @@ from actbench.nn.size import size, with_gelu
 from actbench.training.runtime.hardware import Hardware
 from actbench.training.runtime.machine import gpu_bytes, machine_bytes
 
-PARAMETER_BYTES = 20  # weight, gradient and two moments in fp32, and copies during a step
-WEIGHT_BYTES = 4  # in fp32
-# The minimum for any kind of training: the weight, its gradient, and AdamW's two moments or Muon's one.
-LEAST_BYTES = {"adamw": 4 * WEIGHT_BYTES, "muon": 3 * WEIGHT_BYTES}
+WEIGHT_BYTES = 4  # in fp32, as are a gradient and each of the optimiser's moments
 BUCKET_BYTES = 4  # DDP copies the gradients into buckets, in which it averages them
 GATHERED_BLOCKS = 2  # FSDP holds the current block and the next one unsharded
-STORED_BYTES = 16  # per parameter on disk: the final weight, and the checkpoint's weight and two moments
 LOGIT_BYTES = 12  # the loss processes the logits in chunks, and stores at most three fp32 copies of a chunk
 # Bytes per attention score. A block saves the probability for the backward pass. With dropout, it also saves a mask and
 # a copy of the probability. Temporarily, it needs the score before softmax and the integer hashes that give the mask.
@@ -102,11 +99,21 @@ def memory_bytes(recipe: Recipe, precision: str, oom_splits: int = 1, device: st
 def _bytes_per_parameter(recipe: Recipe) -> float:
     """Returns one process's memory for the training state in bytes, divided by the whole model's parameter count."""
     hardware = recipe.hardware
+    whole = WEIGHT_BYTES * (3 + max(_moments(recipe)))  # also the weight, its gradient, and copies during a step
     if hardware.processes == 1:
-        return PARAMETER_BYTES
+        return whole
     if hardware.strategy == "ddp":
-        return PARAMETER_BYTES + BUCKET_BYTES
-    return PARAMETER_BYTES * min(1, 1 / hardware.processes + GATHERED_BLOCKS / recipe.model.n_layers)
+        return whole + BUCKET_BYTES
+    return whole * min(1, 1 / hardware.processes + GATHERED_BLOCKS / recipe.model.n_layers)
+
+
+def stored_bytes(recipe: Recipe) -> int:
+    """Returns the bytes per parameter on disk: the final weight, and the checkpoint's weight and moments."""
+    return WEIGHT_BYTES * (2 + max(_moments(recipe)))
+
+
+def _moments(recipe: Recipe) -> list[int]:
+    return [optimizer.moments for optimizer in recipe.optimizer.in_use]
 
 
 def _kernel_bytes(recipe: Recipe) -> int:
@@ -131,7 +138,7 @@ def _keeps_scores(recipe: Recipe, device: str) -> bool:
 
 def host_bytes(recipe: Recipe) -> int:
     """Estimates the host memory of a GPU run, which builds its model and stages its checkpoints on the host."""
-    return PROCESS_BYTES + STORED_BYTES * parameters(recipe)
+    return PROCESS_BYTES + stored_bytes(recipe) * parameters(recipe)
 
 
 def device_bytes(device: str) -> int:
@@ -159,7 +166,7 @@ def check_model_fits(recipe: Recipe, hardware: Hardware, n_parameters: int) -> N
     It counts only the weights, their gradients and the optimiser's state, so it refuses no run that could work.
     """
     check_weights_fit(n_parameters, recipe.name)  # each process builds the whole model in main memory
-    needed = LEAST_BYTES[recipe.optimizer.kind] * n_parameters
+    needed = WEIGHT_BYTES * (2 + min(_moments(recipe))) * n_parameters
     if hardware.strategy == "fsdp":
         needed //= hardware.processes
     if hardware.device != "cuda":  # the processes of a node share its memory
@@ -170,7 +177,7 @@ def check_model_fits(recipe: Recipe, hardware: Hardware, n_parameters: int) -> N
 
 def check_finetuning_fits(name: str, device: str, n_parameters: int, n_trained: int) -> None:
     """Raises BadInput if memory cannot hold all weights, plus a gradient and AdamW's moments for each trainable one."""
-    needed = WEIGHT_BYTES * (n_parameters - n_trained) + LEAST_BYTES["adamw"] * n_trained
+    needed = WEIGHT_BYTES * (n_parameters + (1 + OPTIMIZERS["adamw"].moments) * n_trained)
     hint = "train fewer parameters with --tune head or bitfit, or choose a smaller model"
     _check_device_has(needed, device, f"fine-tuning {n_trained:,} parameters", name, hint)
 

@@ -13,6 +13,7 @@ from torch import nn
 
 from actbench.activations.custom.faults import matrix_parameters
 from actbench.config import Recipe
+from actbench.config.optimizers import OPTIMIZERS
 from actbench.config.schema import ActivationOptimizer, OptimizerSection
 from actbench.data.tokens.batches import TrainingStream
 from actbench.errors import BadInput, Problem
@@ -111,9 +112,9 @@ def check_users_model(model: nn.Module, section: OptimizerSection) -> None:
     """Raises BadInput if a key of `optimizer` cannot be applied to the intended parameters of a user's model."""
     if not is_users_model(model):
         return
-    if section.kind == "muon" and not any(matrix.requires_grad for matrix in layer_matrices(model)):
+    if OPTIMIZERS[section.kind].matrices_only and not any(matrix.requires_grad for matrix in layer_matrices(model)):
         hint = "keep the blocks in an nn.ModuleList, or use adamw"
-        _refuse("optimizer.kind", "muon finds no layers with trainable weight matrices", hint)
+        _refuse("optimizer.kind", f"{section.kind} finds no layers with trainable weight matrices", hint)
     settings = settings_by_slot(model, section).values()
     has_settings = section.activation != ActivationOptimizer() or section.activation_overrides
     if not has_settings or any(setting != ActivationOptimizer() for setting in settings):

@@ -24,8 +24,7 @@ from actbench.nn.moe.router import ROUTER_LOSSES
 from actbench.store.schema import data_record
 from actbench.training.module import RecipeModule, own_loss
 from actbench.training.optimization.any_model import is_users_model
-from actbench.training.optimization.muon import muon_dtype
-from actbench.training.optimization.optimizer import plain_adamw
+from actbench.training.optimization.optimizer import optimizer_dtype, plain_adamw
 from actbench.training.runtime.distributed import World
 from actbench.training.trainer import checks, record
 from actbench.training.trainer.data import PretrainingData, TrainingBatches
@@ -54,8 +53,8 @@ class TrainingModule(RecipeModule):
         self._group_settings: list[dict[str, Any]] = []
         self._temporarily_frozen: list[nn.Parameter] = []  # frozen only for a fit, or a part of one
 
-    def configure_optimizers(self) -> torch.optim.AdamW:
-        """Returns AdamW, or Muon combined with AdamW, with the recipe's parameter groups."""
+    def configure_optimizers(self) -> torch.optim.Optimizer:
+        """Returns the recipe's optimiser, with its parameter groups."""
         if self._record.get("plain_adamw") and self.trainer.ckpt_path:
             return plain_adamw(self.model, self.recipe.optimizer)
         trainable = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
@@ -81,7 +80,7 @@ class TrainingModule(RecipeModule):
         """
         trainer = self.trainer
         self.world = World(trainer.global_rank, trainer.world_size)
-        self.muon_dtype = muon_dtype(trainer.strategy.root_device.type, self._precision)
+        self.optimizer_dtype = optimizer_dtype(trainer.strategy.root_device.type, self._precision)
         self._end_stage()  # Lightning does not tear down after an exception
         self._stage = stage
         self._has_begun = False
