@@ -28,7 +28,7 @@ from actbench.activations.arguments import (
 from actbench.activations.constructor import construct, is_custom, suitable_width
 from actbench.activations.context import on_cpu
 from actbench.activations.custom.blocks.arguments import MissingField, is_config
-from actbench.activations.custom.faults import matrix_parameters, smoke_test
+from actbench.activations.custom.faults import smoke_test
 from actbench.activations.custom.isolation import isolated
 from actbench.activations.custom.loading import IMPORT_HINT, error_text
 from actbench.activations.notation import name_and_options, outer_name_and_options
@@ -146,12 +146,15 @@ def looks_like_block(name: str, options: Mapping[str, Any]) -> bool:
 
     Raises BadInput if `get` does.
     """
+    from actbench.activations.custom.blocks.matrices import has_linear_layers
+
     as_block: Mapping[str, Any] = with_required_layer_index(get(name), {**options, BLOCK: True})
     if _option_problems(name, as_block, None):
         as_block = _completed_options(name, as_block) or as_block
     if _option_problems(name, as_block, None):
         return False
-    return len(matrix_parameters(example(name, as_block, SMALL_WIDTH))) > 1
+    width = suitable_width(get(name), as_block, SMALL_WIDTH)
+    return has_linear_layers(create_with(name, as_block, width), width)
 
 
 def _option_problems(name: str, options: Mapping[str, Any], width: int | None) -> list[Problem]:

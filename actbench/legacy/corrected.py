@@ -85,9 +85,12 @@ def _has_plain_matrices(custom: CustomBlock) -> bool:
     """
     parameters = dict(custom.block.named_parameters())
     matrices = {Matrix(name) for name, parameter in parameters.items() if parameter.ndim >= 2}
-    if list(custom.roles) not in (["up", "down"], ["gate", "up", "down"]) or set(custom.roles.values()) != matrices:
+    if (
+        list(custom.projections) not in (["up", "down"], ["gate", "up", "down"])
+        or set(custom.projections.values()) != matrices
+    ):
         return False
     if any(parameter.ndim > 2 for parameter in parameters.values()):
         return False
     of_layers = [name for name in parameters if Matrix(name) in matrices or name.endswith(".bias")]
-    return custom.started_anew() == {name for name in of_layers if len(parameters[name].unique()) > 2}
+    return custom.reinitialised_parameters() == {name for name in of_layers if len(parameters[name].unique()) > 2}

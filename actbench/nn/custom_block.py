@@ -14,7 +14,7 @@ from actbench.activations.custom.blocks.behaviour import (
     unwanted_dropout_calls,
 )
 from actbench.activations.custom.blocks.blueprint import BlockFactory
-from actbench.activations.custom.blocks.matrices import Matrix, drawn_biases, drawn_parameters, find_matrices
+from actbench.activations.custom.blocks.matrices import Matrix, find_matrices, random_biases, random_parameters
 from actbench.activations.custom.loading import error_text
 from actbench.activations.validation import validate_options
 from actbench.config.schema import ActivationSpec
@@ -51,22 +51,27 @@ class CustomBlock(nn.Module):
         self.block: Activation = block.to(torch.get_default_device())
 
     @cached_property
-    def roles(self) -> dict[str, Matrix]:
-        """The weight matrices, by their names in FeedForward. Additional ones are "2.up", "2.down" and so on."""
+    def projections(self) -> dict[str, Matrix]:
+        """The module's weight matrices, by the projection of FeedForward that each corresponds to.
+
+        The keys are "gate", "up" and "down", and then "2.up", "2.down" and so on. Coefficient tables and routers are
+        left out.
+        """
         return find_matrices(self.blueprint)
 
     def matrices(self) -> dict[str, nn.Parameter]:
-        """Returns the parameter that holds each matrix in `roles`. Coefficient tables and routers are not included."""
-        return {role: self.block.get_parameter(matrix.parameter) for role, matrix in self.roles.items()}
+        """Returns the parameter that holds each projection. The gate and up projections may share one."""
+        return {name: self.block.get_parameter(matrix.parameter) for name, matrix in self.projections.items()}
 
-    def drawn_matrices(self) -> dict[str, Matrix]:
-        """Returns the entries of `roles` that the module's constructor initialises randomly."""
-        drawn = drawn_parameters(self.blueprint)
-        return {role: matrix for role, matrix in self.roles.items() if matrix.parameter in drawn}
+    def random_projections(self) -> dict[str, Matrix]:
+        """Returns the projections that the module's constructor initialises randomly."""
+        random = random_parameters(self.blueprint)
+        return {name: matrix for name, matrix in self.projections.items() if matrix.parameter in random}
 
-    def started_anew(self) -> set[str]:
-        """Returns the names of the parameters that the model re-initialises with the scheme of FeedForward."""
-        return {matrix.parameter for matrix in self.drawn_matrices().values()}.union(drawn_biases(self.blueprint))
+    def reinitialised_parameters(self) -> set[str]:
+        """Returns the names of the random weights and biases, which the model initialises like FeedForward's."""
+        weights = {matrix.parameter for matrix in self.random_projections().values()}
+        return weights.union(random_biases(self.blueprint))
 
     def forward(self, x: Tensor) -> Tensor:
         """(..., D) -> (..., D), in the model's precision. Calls `compute`, because `forward` would enforce fp32."""

@@ -10,7 +10,7 @@ from torch import Tensor, nn
 
 from actbench.activations import Activation
 from actbench.activations.context import keyed_seed
-from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
+from actbench.activations.custom.blocks.matrices import learns_from_zero, random_biases
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.attention_start import initialize_attention, initialize_copying_heads
@@ -88,11 +88,11 @@ def _initialize_custom_block(custom: CustomBlock, name: str, config: BertSection
         config = config.model_copy(update={"init_outputs": "scaled"})
     block = custom.block
     block.load_state_dict(custom.blueprint.build(keyed_seed(name, seed)).state_dict())
-    for role, matrix in custom.drawn_matrices().items():
+    for role, matrix in custom.random_projections().items():
         weight = matrix.of(block.get_parameter(matrix.parameter))
         std = _linear_std(f"{name}.{role.rpartition('.')[2]}", weight, config)
         _normal(weight, std, f"{name}.{role}.weight", seed)
-    for bias in drawn_biases(custom.blueprint):
+    for bias in random_biases(custom.blueprint):
         block.get_parameter(bias).zero_()
 
 

@@ -123,6 +123,8 @@ def _faults(model: BertSection | GptSection, slot: str, length: int, cls: type) 
 
 def _observed_faults(build: Callable[[], Activation], width: int, length: int) -> Iterator[str]:
     """Yields the faults that show on example inputs. Each check gets a new module, because a call may change it."""
+    for parameter in faults.complex_parameters(build()):
+        yield f"{parameter} {faults.IS_COMPLEX}"
     if any(faults.mixes_tokens(build, width, length, training=training) for training in (False, True)):
         yield faults.MIXES_TOKENS
     elif faults.means_other_axis(build(), width):

@@ -14,7 +14,7 @@ from actbench.activations.custom.blocks.hints import (
     option_for_inner_width,
     why_not_comparable,
 )
-from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
+from actbench.activations.custom.blocks.matrices import learns_from_zero, random_biases
 from actbench.activations.custom.blocks.sizing import size_settings, size_values
 from actbench.activations.options import create_with, looks_like_block
 from actbench.config.placement import placement, short_name
@@ -49,12 +49,12 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
         values = ", ".join(f"{setting}={value:g}" for setting, value in sizes.items())
         yield f"  chosen to match the parameter count at a width of {blueprint.width}: {values}"
 
-    drawn = custom.drawn_matrices()
-    reinitialised = [f"{matrix.parameter} ({role.rpartition('.')[2]})" for role, matrix in drawn.items()]
-    reinitialised += [f"{bias} (zero)" for bias in drawn_biases(custom.blueprint)]
+    random = custom.random_projections()
+    reinitialised = [f"{matrix.parameter} ({role.rpartition('.')[2]})" for role, matrix in random.items()]
+    reinitialised += [f"{bias} (zero)" for bias in random_biases(custom.blueprint)]
     if reinitialised:
         yield f"  re-initialised as in the built-in block: {_listed(reinitialised)}"
-    changed = custom.started_anew()
+    changed = custom.reinitialised_parameters()
     if kept := [key for key, _ in custom.block.named_parameters() if key not in changed]:
         yield f"  initialised by its constructor: {_listed(kept)}"
 

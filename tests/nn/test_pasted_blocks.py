@@ -125,7 +125,7 @@ def test_every_expert_starts_as_a_block_does_even_if_its_matrices_are_square():
 
 
 def test_a_long_table_of_coefficients_is_no_matrix():
-    roles = model_with(block("Spline")).layers[0].feed_forward.roles
+    roles = model_with(block("Spline")).layers[0].feed_forward.projections
     assert [matrix.parameter for matrix in roles.values()] == ["module.wi.weight", "module.wo.weight"]
 
 

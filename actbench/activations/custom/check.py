@@ -23,11 +23,13 @@ from actbench.activations.custom.blocks.blueprint import BlockFactory
 from actbench.activations.custom.blocks.hints import why_not_comparable
 from actbench.activations.custom.check_subject import Finding, Status, Subject, gradients_of, leaves_of, within
 from actbench.activations.custom.faults import (
+    IS_COMPLEX,
     MIXES_TOKENS,
     NO_GRADIENT,
     OTHER_AXIS,
     UNREGISTERED,
     are_close,
+    complex_parameters,
     has_unregistered_parameters,
     loose_tensor_message,
     loose_tensors,
@@ -133,6 +135,8 @@ def _verdict(key: str, subject: Subject) -> Verdict:
 def _initialisation(subject: Subject) -> str:
     """Initialisation is deterministic, and every tensor attribute is registered as a parameter or a buffer."""
     module = subject.make()
+    if names := complex_parameters(module):
+        raise Finding(f"{names[0]} {IS_COMPLEX}")
     second_state = subject.make().state_dict()
     for key, value in module.state_dict().items():
         if not are_close(value, second_state[key]):

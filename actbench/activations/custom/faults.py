@@ -28,6 +28,10 @@ NO_GRADIENT = (
     "gets no gradient, so it is never trained: use it as a tensor, without .item(), float() or .detach(), "
     "or set requires_grad=False"
 )
+IS_COMPLEX = (
+    "is complex, and the optimiser trains only real numbers: store it as nn.Parameter(torch.view_as_real(...)), "
+    "and call torch.view_as_complex on it in forward"
+)
 TOO_LATE = "too late to be trained or loaded: create it in __init__, whose argument `width` receives the width"
 OTHER_AXIS = (
     "works on an axis that holds the features in (tokens, F), but the tokens in (B, T, F). If it means the features, "
@@ -204,6 +208,12 @@ def loose_tensor_message(name: str, tensor: Tensor) -> str:
     key = name.rpartition(".")[2]
     remedy = f"nn.Parameter({key})" if tensor.requires_grad else f'self.register_buffer("{key}", ...)'
     return f"self.{name} is a tensor, but neither an nn.Parameter nor a buffer: make it {remedy}"
+
+
+def complex_parameters(module: nn.Module) -> list[str]:
+    """Returns the names of the trainable complex parameters."""
+    parameters = module.named_parameters()
+    return [name.removeprefix("module.") for name, value in parameters if value.requires_grad and value.is_complex()]
 
 
 def changes_buffers(activation: Activation, width: int) -> bool:

@@ -35,7 +35,9 @@ def model_ranks(model: Bert | Gpt) -> Ranks:
 def _custom_ranks(block: CustomBlock) -> dict[str, dict[str, float]]:
     weights = block.matrices()
     return {
-        name: matrix_ranks(block.roles[role].of(weights[role])) for role, name in MATRICES.items() if role in weights
+        name: matrix_ranks(block.projections[role].of(weights[role]))
+        for role, name in MATRICES.items()
+        if role in weights
     }
 
 

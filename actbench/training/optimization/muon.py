@@ -143,7 +143,7 @@ def block_matrices(model: nn.Module) -> Views:
             layers += [module.gate, module.up, module.down]
         elif isinstance(module, CustomBlock):
             for role, parameter in module.matrices().items():
-                custom.setdefault(parameter, []).append(module.roles[role].of)
+                custom.setdefault(parameter, []).append(module.projections[role].of)
     built_in: Views = {layer.weight: [_whole] for layer in layers if layer is not None}
     return built_in | custom
 

@@ -11,7 +11,7 @@ from lightning.pytorch import Trainer, callbacks
 from lightning.pytorch.strategies import DDPStrategy, SingleDeviceStrategy
 from torch import nn
 
-from actbench.activations.custom.faults import matrix_parameters
+from actbench.activations.custom.faults import IS_COMPLEX, complex_parameters, matrix_parameters
 from actbench.config import Recipe
 from actbench.config.optimizers import OPTIMIZERS
 from actbench.config.schema import ActivationOptimizer, OptimizerSection
@@ -110,6 +110,8 @@ def check_groups(trainer: Trainer) -> None:
 
 def check_users_model(model: nn.Module, section: OptimizerSection) -> None:
     """Raises BadInput if a key of `optimizer` cannot be applied to the intended parameters of a user's model."""
+    if names := complex_parameters(model):
+        raise BadInput(f"{names[0]} {IS_COMPLEX}")
     if not is_users_model(model):
         return
     if OPTIMIZERS[section.kind].matrices_only and not any(matrix.requires_grad for matrix in layer_matrices(model)):

@@ -6,11 +6,12 @@ from torch.nn import functional as F
 
 from actbench.activations import create, get
 from actbench.activations.base import Scale
-from actbench.activations.custom.check import check
+from actbench.activations.custom.check import check, check_for_comparison
+from actbench.activations.options import looks_like_block
 from actbench.config import load_recipe
 from actbench.training.activation_checks import check_activations
 from support.faults import refusal
-from support.pretraining import plan_run
+from support.pretraining import plan_run, train
 
 CODE = """import torch
 from torch import nn
@@ -51,6 +52,46 @@ class Chooses(nn.Module):
     def sharp(self, x):
         return F.relu(x)
 
+class Rotates(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.c = nn.Parameter(torch.tensor(1 + 0.5j))
+
+    def forward(self, x):
+        return (self.c * x).tanh().real
+
+class RotatesInReals(Rotates):
+    def __init__(self):
+        super().__init__()
+        self.c = nn.Parameter(torch.view_as_real(self.c.detach()))
+
+    def forward(self, x):
+        return (torch.view_as_complex(self.c) * x).tanh().real
+
+class Tables(nn.Module):
+    def __init__(self, width):
+        super().__init__()
+        self.heights, self.slopes = (nn.Parameter(torch.rand(width, 4)) for _ in range(2))
+
+    def forward(self, x):
+        return (self.heights * (self.slopes * x[..., None]).tanh()).sum(-1)
+
+class TablesByEinsum(Tables):
+    def forward(self, x):
+        return torch.einsum("...fk,fk->...f", torch.einsum("...f,fk->...fk", x, self.slopes).tanh(), self.heights)
+
+class TablesWithNorm(Tables):
+    def forward(self, x):
+        return super().forward(F.rms_norm(x, x.shape[-1:]))
+
+class Kan(nn.Module):
+    def __init__(self, width):
+        super().__init__()
+        self.heights, self.slopes = (nn.Parameter(torch.rand(width, width, 3)) for _ in range(2))
+
+    def forward(self, x):
+        return (self.heights * (self.slopes * x[..., None, :, None]).tanh()).sum((-2, -1))
+
 class Overrides(Chooses):
     def forward(self, x):
         return x.tanh()
@@ -78,6 +119,22 @@ def test_a_count_in_a_buffer_trains_unless_the_hardware_would_change_it(tiny_rec
     check_activations(load_recipe(tiny_recipe("gpt"), changes))
     recipe = load_recipe(tiny_recipe("gpt"), [*changes, f"hardware={hardware}"])
     assert "changes its buffers" in refusal(check_activations, recipe)
+
+
+@pytest.mark.slow
+def test_a_complex_coefficient_is_refused_with_a_remedy_that_trains(tiny_recipe):
+    recipe = tiny_recipe("gpt", budget={"steps": 2})
+    assert "c is complex" in refusal(plan_run, recipe, "model.activation.name=odd.py:Rotates")
+    assert "view_as_real" in check("odd.py:Rotates")[0].words
+    check_for_comparison("odd.py:RotatesInReals", {}, "")
+    assert train(recipe, "model.activation.name=odd.py:RotatesInReals").status == "finished"
+
+
+@pytest.mark.slow
+def test_two_tables_of_coefficients_are_not_linear_layers(tiny_recipe):
+    names = ("Tables", "TablesByEinsum", "TablesWithNorm", "Kan")
+    assert [name for name in names if looks_like_block(f"odd.py:{name}", {})] == ["Kan"]
+    assert train(tiny_recipe("gpt", budget={"steps": 2}), "model.activation.name=odd.py:Tables").status == "finished"
 
 
 def test_a_parameter_without_a_gradient_is_not_taken_for_a_surrogate():

@@ -116,6 +116,7 @@ def test_keys_that_cannot_reach_their_parameters_are_refused(trained):
     assert trained(model, "activation.frozen=true").global_step == 3, "a fixed activation has nothing to freeze"
     model.transformer.h[1].mlp.act = nn.PReLU()
     assert "h.1.mlp.act.weight" in refusal(trained, model, "activation.frozen=true")
+    assert refusal(trained, nn.Linear(4, 4, dtype=torch.cfloat)).startswith("weight is complex")
 
 
 def test_a_training_that_0_5_began_goes_on_with_its_groups(trained, model, tmp_path, monkeypatch, capsys):

@@ -6,6 +6,7 @@ block is therefore run, and each tensor is traced back to the parameters that it
 
 import functools
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import torch
@@ -91,6 +92,28 @@ def _floats(value: Any) -> Iterator[Tensor]:
             yield from _floats(entry)
 
 
+def has_linear_layers(block: Any, width: int) -> bool:
+    """Whether the module has two or more tables of parameters, and mixes features with them. Changes the parameters.
+
+    Per-channel coefficients form tables too. They mix no features, though a norm beside them may.
+    """
+    tables = matrix_parameters(block)
+    if len(tables) < 2:
+        return False
+    x = torch.randn(TOKENS, width, generator=torch.Generator().manual_seed(1))
+    changed = x.clone()
+    changed[:, ::2] += 1
+    with observing(), suppress(Exception):  # the later checks report why the user's code fails
+        perturbed(block).eval()
+        with _Tracer({**tables, INPUT: x}) as tracer:
+            y = block.compute(x)
+        if are_close(y[:, 1::2], block.compute(changed)[:, 1::2]):
+            return False
+        # A KAN has a table for every pair of features, and needs no matrix product.
+        return bool(tracer.before) or any(table.squeeze().ndim > 2 for table in tables.values())
+    return True
+
+
 @functools.lru_cache  # called for every layer
 def find_matrices(factory: BlockFactory) -> dict[str, Matrix]:
     """Returns the weight matrices in order of use, keyed by role: "gate", "up", "down", "2.up", "2.down", ..."""
@@ -165,7 +188,7 @@ def _numbered(role: str, matrices: list[Matrix]) -> dict[str, Matrix]:
 
 
 @functools.lru_cache
-def drawn_parameters(factory: BlockFactory) -> set[str]:
+def random_parameters(factory: BlockFactory) -> set[str]:
     """Returns the trainable parameters that are randomly initialised, meaning that two seeds give unrelated values.
 
     This excludes constants, and nearly constant values such as an identity matrix with a little noise.
@@ -179,12 +202,12 @@ def drawn_parameters(factory: BlockFactory) -> set[str]:
 
 
 @functools.lru_cache
-def drawn_biases(factory: BlockFactory) -> list[str]:
+def random_biases(factory: BlockFactory) -> list[str]:
     """Returns the biases of linear and convolutional layers that are randomly initialised."""
     with observing():
         parts = dict(factory.build().named_modules())
     biases = [f"{name}.bias" for name, part in parts.items() if isinstance(part, nn.Linear | nn.Conv1d | nn.Conv2d)]
-    return [name for name in biases if name in drawn_parameters(factory)]
+    return [name for name in biases if name in random_parameters(factory)]
 
 
 @functools.lru_cache
@@ -194,7 +217,7 @@ def learns_from_zero(factory: BlockFactory) -> bool:
     They get none if their output passes through a ReLU, or is multiplied by a factor that is also zero.
     """
     outputs = {matrix.parameter for role, matrix in find_matrices(factory).items() if role.endswith("down")}
-    biases = set(drawn_biases(factory))
+    biases = set(random_biases(factory))
     in_use = outputs & _parameters_with_gradients(factory, at_zero=biases)  # an expert may get no token
     return bool(in_use) and in_use <= _parameters_with_gradients(factory, at_zero=biases | outputs)
 
