@@ -68,7 +68,6 @@ class Problem:
 
 
 def _shortened(text: str) -> str:
-    """Returns the text, with its middle cut out if it is longer than MAX_CHARACTERS."""
     half = MAX_CHARACTERS // 2
     return text if len(text) <= MAX_CHARACTERS else f"{text[:half]} ... {text[-half:]}"
 
@@ -123,7 +122,6 @@ class Interrupted(ActbenchError):
 
 @contextlib.contextmanager
 def rewriting_problems(change: Callable[[Problem], Problem]) -> Iterator[None]:
-    """Applies `change` to every problem of a BadInput that is raised inside the `with` block."""
     try:
         yield
     except BadInput as error:
@@ -131,12 +129,10 @@ def rewriting_problems(change: Callable[[Problem], Problem]) -> Iterator[None]:
 
 
 def first_line(error: BaseException) -> str:
-    """Returns the first line of an exception's message, or its class name if the message is empty."""
     return (str(error).strip() or type(error).__name__).splitlines()[0][:300]
 
 
 def closest_name(word: str, known: Iterable[str]) -> str | None:
-    """The known name most similar to `word`, ignoring case; None if none is close."""
     if len(word) > MAX_WORD:
         return None
     by_folded = {name.casefold(): name for name in islice(known, MAX_COMPARED // max(1, len(word)))}
@@ -145,7 +141,6 @@ def closest_name(word: str, known: Iterable[str]) -> str | None:
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """A hint naming the closest of `known`; "" if none is close."""
     close = closest_name(word, known)
     return "" if close is None else f"did you mean '{close}'?"
 

@@ -26,7 +26,6 @@ _MAX_NULS = 4  # in the first kilobyte of a text file
 
 
 def reject_lfs_pointer(start: bytes, path: Path) -> None:
-    """Raises BadInput if the file, which begins with `start`, is a Git LFS pointer."""
     if start.startswith(_LFS_POINTER):
         hint = "fetch it with: git lfs pull"
         raise BadInput(Problem("is a Git LFS pointer, not the file itself", str(path), hint=hint))
@@ -38,17 +37,14 @@ def user_path(name: str | Path) -> Path:
 
 
 def runs_folder(given: str | Path | None) -> Path:
-    """Returns the folder of runs: `given` if it is set, or else $ACTBENCH_RUNS, or else `runs`."""
     return user_path(given or os.environ.get("ACTBENCH_RUNS") or RUNS)
 
 
 def no_folder(name: str | Path, hint: str) -> BadInput:
-    """Returns the error for a path that should be a folder."""
     return BadInput(Problem(why_no_folder(name), str(name), hint=hint))
 
 
 def why_no_folder(name: str | Path) -> str:
-    """Returns the error message for a path that is not a folder: it is either a file or missing."""
     return "is a file, not a folder" if user_path(name).exists() else "no such folder"
 
 
@@ -59,12 +55,10 @@ def read_text(path: Path) -> str:
 
 
 def read_json(path: Path) -> Any:
-    """Parses a JSON file. Raises BadInput for an unreadable file, or with the line number for invalid JSON."""
     return parse_json(read_text(path), path)
 
 
 def read_object(path: Path) -> dict[str, Any]:
-    """Parses a JSON file that holds an object. Raises BadInput like `read_json`, and for any other JSON value."""
     data = read_json(path)
     if not isinstance(data, dict):
         raise BadInput(Problem("not a JSON object", str(path)))
@@ -138,6 +132,5 @@ def csv_cell(value: Any) -> Any:
 
 
 def unreadable(path: Path, error: Exception) -> BadInput:
-    """Converts an error of the operating system or of a decompressor to a BadInput."""
     reason = getattr(error, "strerror", None) or error
     return BadInput(Problem(f"cannot be read: {reason}", str(path)))

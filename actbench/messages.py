@@ -19,8 +19,6 @@ Filter = Callable[[logging.LogRecord], bool]
 
 
 class _Lines(logging.Handler):
-    """A handler that passes each message to `write` as a line of text, with a prefix for warnings."""
-
     def __init__(self, write: Say):
         super().__init__()
         self.write = write
@@ -74,7 +72,6 @@ def filtered(keep: Filter) -> Iterator[None]:
 
 
 def only_from(level: int) -> AbstractContextManager[None]:
-    """Drops the messages logged in the `with` block that are below `level`."""
     return filtered(lambda record: record.levelno >= level)
 
 

@@ -69,7 +69,6 @@ def takes_width(cls: type, parameter: inspect.Parameter) -> bool:
 
 
 def open_indices(cls: type, options: Mapping[str, Any]) -> list[inspect.Parameter]:
-    """Returns the constructor's layer-index arguments that the options do not set."""
     return [parameter for parameter in parameters_of(cls) if parameter.name in LAYER_INDICES - options.keys()]
 
 

@@ -216,7 +216,6 @@ class ElementwiseActivation(Activation):
 
 
 def tensors_of(module: nn.Module) -> dict[str, Tensor]:
-    """Returns the module's parameters and buffers by name."""
     return {**dict(module.named_parameters()), **dict(module.named_buffers())}
 
 

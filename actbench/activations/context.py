@@ -40,7 +40,6 @@ def seeded(seed: int = 0) -> Iterator[None]:
 
 
 def on_cpu() -> contextlib.AbstractContextManager[Any]:
-    """Makes the CPU the default device inside the `with` block, unless it already is."""
     import torch
 
     return contextlib.nullcontext() if torch.empty(0).is_cpu else torch.device("cpu")

@@ -29,8 +29,6 @@ QUANTILES = 4096  # number of standard normal quantiles that stand in for the in
 
 @dataclass(frozen=True)
 class Coefficients:
-    """One learnable parameter: its name in the code, its symbol in the formula, its shape and its initial values."""
-
     name: str
     symbol: str
     shape: tuple[int, ...]
@@ -67,7 +65,6 @@ class Description:
 
     @property
     def count(self) -> int:
-        """The number of learnable scalars."""
         return sum(len(parameter.start) for parameter in self.coefficients)
 
     @property
@@ -122,7 +119,6 @@ def _example(name: str, options: Mapping[str, Any]) -> Activation:
 
 
 def _family(cls: type[Activation]) -> str:
-    """Returns the first words of the docstring of the file that defines the class."""
     docstring = getattr(sys.modules.get(cls.__module__), "__doc__", "") or ""
     return re.split(r"[.:(]", docstring)[0].strip()
 

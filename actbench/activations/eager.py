@@ -47,8 +47,6 @@ class EagerForm(ABC):
 
 
 class _EagerFunction(torch.autograd.Function):
-    """Connects an EagerForm to autograd."""
-
     @staticmethod
     def forward(ctx: Any, form: EagerForm, *inputs: Tensor) -> Tensor:
         output, *intermediates = form.forward(*inputs)

@@ -118,7 +118,6 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
 
 
 def _with_working_options(problems: list[Problem], name: str, options: Mapping[str, Any]) -> list[Problem]:
-    """Searches for options that would fix a block's problems, and attaches them to the last problem as a hint."""
     from actbench.activations.custom.blocks.hints import to_type
 
     completed = _completed_options(name, options)
@@ -132,7 +131,6 @@ def _with_working_options(problems: list[Problem], name: str, options: Mapping[s
 
 
 def _completed_options(name: str, options: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """Returns a block's options with working values for the missing ones, or None if no such values are found."""
     from actbench.activations.custom.blocks.hints import working_options
 
     with suppress(BadInput):  # the code does not load, or is not a module
@@ -215,7 +213,6 @@ def _key_message_and_hint(problem: Problem) -> tuple[str, str, str]:
 
 
 def expand(name: str, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Calls the activation's `expand` on the options. Raises BadInput."""
     name, options = outer_name_and_options(name, options)
     try:
         return get(name).expand(options)
@@ -254,7 +251,6 @@ def has_coefficients(name: str, options: Mapping[str, Any]) -> bool:
 
 
 def example(name: str, options: Mapping[str, Any], near: int) -> Activation:
-    """Builds the activation at a width that suits its options, preferably `near`. Raises BadInput if that fails."""
     return create_with(name, options, suitable_width(get(name), options, near))
 
 

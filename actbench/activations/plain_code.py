@@ -64,7 +64,6 @@ def body_of(module: Activation) -> list[str]:
 
 
 def powers(x: str, order: int) -> list[str]:
-    """Returns the source code of x, x**2, ..., x**order."""
     return [x, *(f"{x}**{power}" for power in range(2, order + 1))]
 
 
@@ -84,5 +83,4 @@ def weighted_sum(coefficients: Sequence[Tensor | float], terms: Sequence[str]) -
 
 
 def number(value: Tensor | float) -> str:
-    """Formats a constant with DIGITS significant digits."""
     return f"{float(value):.{DIGITS}g}"

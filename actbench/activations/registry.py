@@ -135,7 +135,6 @@ def is_built_in(name: str) -> bool:
 
 
 def source_file(name: str) -> Path | None:
-    """Returns the path of the file in "mine.py:MyAct", or None if the name does not refer to a file."""
     file, colon, _ = name.rpartition(":")
     return user_path(file) if colon and file.endswith(".py") else None
 
@@ -151,7 +150,6 @@ def split_import_path(name: str) -> tuple[str, str] | None:
 
 
 def is_import_path(name: str) -> bool:
-    """Whether the name is "package.module:MyAct" or "package.module.MyAct"."""
     return split_import_path(name) is not None and name not in _registered and name not in plugins().names
 
 
@@ -176,7 +174,6 @@ def clashes() -> dict[str, str]:
 
 @functools.cache
 def plugins() -> EntryPoints:
-    """Returns the entry points of the activations that installed packages declare, without loading them."""
     points: dict[tuple[str, str], EntryPoint] = {}
     for installed in distributions():
         with contextlib.suppress(Exception):  # `entry_points()` would fail on any package's unreadable metadata

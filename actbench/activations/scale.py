@@ -146,7 +146,6 @@ def _is_nonlinear_and_scale_free(function: Callable[[Tensor], Tensor], x: Tensor
 
 
 def _constant_share(outputs: Tensor) -> float:
-    """Returns the fraction of the outputs' mean square that is due to their mean."""
     return (outputs.mean().square() / outputs.square().mean()).item()
 
 
@@ -155,7 +154,6 @@ def _is_capped(outputs: Tensor) -> bool:
 
 
 def _bisect(function: Callable[[float], float], low: float, high: float) -> float:
-    """A zero of a function that changes its sign between `low` and `high`."""
     at_low = function(low)
     for _ in range(BISECTIONS):
         middle = (low + high) / 2

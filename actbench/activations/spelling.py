@@ -38,6 +38,5 @@ def is_formula(text: str) -> bool:
 
 
 def formula_problem(text: str) -> Problem:
-    """Returns the error for a user who typed a formula instead of an activation's name."""
     hint = "write it as a Python function `def f(x)` in a file, say mine.py, and name it mine.py:f"
     return Problem(f"'{text}' is a formula, not an activation's name", hint=hint)

@@ -145,7 +145,6 @@ def _fields(cls: type, annotations: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _is_integer_type(annotation: Any) -> bool:
-    """Whether the type is int, also with constraints or in a union with None and literals."""
     if get_origin(annotation) is Annotated:
         return _is_integer_type(get_args(annotation)[0])
     if get_origin(annotation) in (Union, UnionType):

@@ -132,7 +132,6 @@ def whitened_step(optimizer: torch.optim.Optimizer) -> Iterator[None]:
 
 
 def _whitened_groups(optimizer: torch.optim.Optimizer) -> list[dict[str, Any]]:
-    """Returns the parameter groups that have a whitening matrix and received a gradient in this step."""
     groups = [group for group in optimizer.param_groups if group.get(WHITENING) is not None]
     return [group for group in groups if any(coefficient.grad is not None for coefficient in group["params"])]
 

@@ -35,5 +35,4 @@ class ApproximationSection(Section):
 
     @property
     def combinations(self) -> list[tuple[str, str, int]]:
-        """The distinct (target, activation, size) triples; one fit covers all seeds."""
         return list(product(dict.fromkeys(self.targets), dict.fromkeys(self.activations), sorted(set(self.sizes))))

@@ -43,7 +43,6 @@ def trained_kinds(mode: str) -> frozenset[str]:
 
 
 def random_bias_count(mode: str) -> int | None:
-    """The number of bias elements that a random-bias mode samples; None for other modes."""
     match = RANDOM_BIAS.fullmatch(mode)
     return None if match is None else int(match[1])
 
@@ -192,7 +191,6 @@ class FinetuneGrid(Section):
 
     @property
     def axes(self) -> tuple[str, ...]:
-        """The settings that vary, in the schema's order."""
         return tuple(name for name in type(self).model_fields if getattr(self, name) is not None)
 
     def points[S: FinetuneSettings](self, settings: S, *, coefficients_learn: bool) -> list[S]:

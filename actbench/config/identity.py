@@ -35,7 +35,6 @@ LEFT_OUT: dict[str, Any] = {"name": True, "logging": True, "hardware": set(EXECU
 
 
 def recipe_identity(recipe: Recipe) -> dict[str, Any]:
-    """Returns the keys that decide the run's result and are not at their defaults, as JSON data."""
     identity = recipe.model_dump(mode="json", exclude_defaults=True, exclude=LEFT_OUT)
     if not identity.get("hardware"):
         identity.pop("hardware", None)

@@ -73,12 +73,10 @@ class ActivationSpec(BaseModel):
 
     @property
     def is_block(self) -> bool:
-        """Whether this is a user's module that replaces the whole feed-forward block."""
         return is_block(self.options)
 
     @property
     def options(self) -> dict[str, Any]:
-        """The activation's options, as the recipe gives them."""
         return dict(self.__pydantic_extra__ or {})
 
 
@@ -111,7 +109,6 @@ class ActivationOverride(Selector):
 
     @property
     def spec(self) -> ActivationSpec:
-        """The activation without its slots."""
         return ActivationSpec(name=self.name, matched_scale=self.matched_scale, **(self.__pydantic_extra__ or {}))
 
 
@@ -146,8 +143,6 @@ class MoeSection(Section):
 
 
 class ModelSection(Section):
-    """What BERT- and GPT-style models have in common."""
-
     n_layers: Annotated[Integer, Field(gt=0, le=MAX_LAYERS)]
     """number of layers"""
     d_model: Positive
@@ -210,7 +205,6 @@ class ModelSection(Section):
 
     @property
     def has_feed_forward(self) -> bool:
-        """Whether the model has feed-forward blocks, and so slots for activations."""
         return True
 
     @property
@@ -220,12 +214,10 @@ class ModelSection(Section):
 
     @property
     def weight_std(self) -> float:
-        """`init_std` as a number."""
         return math.sqrt(2 / (5 * self.d_model)) if self.init_std == "small" else self.init_std
 
     @property
     def rotary(self) -> bool:
-        """Whether the model uses rotary position embeddings (RoPE)."""
         raise NotImplementedError
 
 
@@ -267,8 +259,6 @@ class BertSection(ModelSection):
 
 
 class GptSection(ModelSection):
-    """A GPT-style decoder."""
-
     family: Literal["gpt"]
     """a GPT-style decoder, trained by next-token prediction"""
     layout: Literal["gpt2", "llama", "hybrid"] = "llama"
@@ -360,7 +350,6 @@ class GptSection(ModelSection):
         raise ValueError(f"copying_heads {self.copying_heads} needs {need} (copying_heads: 0 switches them off)")
 
     def _changed(self, *keys: str) -> str:
-        """Returns the names of the given keys that are not at their defaults, joined by "and"."""
         return " and ".join(key for key in keys if getattr(self, key) != type(self).model_fields[key].default)
 
 

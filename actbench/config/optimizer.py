@@ -15,8 +15,6 @@ MATRIX_LR_KEYS = tuple(f"optimizer.{each.lr_key}" for each in OPTIMIZERS.values(
 
 
 class ActivationOptimizer(Section):
-    """Optimiser settings for the activations' coefficients (their trainable parameters)."""
-
     lr: PositiveFloat | None = None
     """learning rate of the activations' coefficients (their trainable parameters)"""
     lr_multiplier: PositiveFloat | None = None
@@ -81,8 +79,6 @@ class _Choice(Section):
 
 # pydantic lists the keys of the last base class first. The order of the keys is part of a trial's name.
 class OptimizerSection(*(optimizer.keys for optimizer in OPTIMIZERS.values()), _Choice):  # type: ignore[misc]
-    """The keys that all optimisers share, and those of each optimiser in optimizers.py."""
-
     weight_decay: NonNegativeFloat = 0.01
     """weight decay of the weight matrices"""
     clip_norm: PositiveFloat | None = 1.0
@@ -114,8 +110,6 @@ class OptimizerSection(*(optimizer.keys for optimizer in OPTIMIZERS.values()), _
 
 
 class ScheduleSection(Section):
-    """The learning-rate schedule."""
-
     kind: Literal["linear", "cosine", "constant", "wsd"] = "linear"
     """the shape of the learning-rate schedule after a linear warm-up. `wsd`: warmup-stable-decay, which keeps the peak
     learning rate and ends with a linear decay"""

@@ -17,8 +17,6 @@ Beta = Annotated[float, Field(ge=0, lt=1)]
 
 @dataclass(frozen=True)
 class Optimizer:
-    """An entry of the registry."""
-
     kind: str
     keys: type[Section]
     """The keys that it adds to `optimizer`. Reports show those with a `title`. With another optimiser, a key whose

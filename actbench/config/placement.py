@@ -41,7 +41,6 @@ def activation_spec(text: str) -> ActivationSpec:
 
 
 def slot_names(family: str, n_layers: int) -> list[str]:
-    """Returns the names of a model's slots: one per layer, followed by the pooler for a BERT."""
     slots = [f"{LAYER}{i}" for i in range(n_layers)]
     if family == "bert":
         slots.append(POOLER)
@@ -76,7 +75,6 @@ def is_scaled(model: BertSection | GptSection) -> bool:
 
 
 def has_custom_block(model: BertSection | GptSection) -> bool:
-    """Whether a user's module replaces any feed-forward block."""
     return any(spec.is_block for spec in placement(model).values())
 
 
@@ -119,7 +117,6 @@ def recipe_slot(slot: str) -> str:
 
 
 def format_slots(slots: Iterable[str]) -> str:
-    """Formats slots briefly: "layers 0,4-6, pooler"."""
     names = list(dict.fromkeys(map(recipe_slot, slots)))
     numbers = [int(name.removeprefix(LAYER)) for name in names if name.startswith(LAYER)]
     parts = [name for name in names if not name.startswith(LAYER)]
@@ -181,7 +178,6 @@ def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
 
 
 def _kept_sources(name: str, options: dict[str, Any]) -> Sources | None:
-    """Returns the source files that a run stores for the activation; None for a registered activation."""
     return sources(name, options) if source_file(name) or is_import_path(name) else None
 
 
@@ -225,7 +221,6 @@ def find_copy(name: str, copy: Callable[[str], Path]) -> str:
 
 
 def with_layer_specs(model: BertSection | GptSection, change: Callable[[Any], Any]) -> BertSection | GptSection:
-    """Applies `change` to the model's activation and to its overrides, except the pooler's."""
     overrides = [override if override.slot == POOLER else change(override) for override in model.activation_overrides]
     return model.model_copy(update={"activation": change(model.activation), "activation_overrides": tuple(overrides)})
 

@@ -61,7 +61,6 @@ def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
 
 
 def create_scaled(spec: ActivationSpec, width: int | None) -> Activation:
-    """Creates a recipe's activation module, scale-matched if the spec has constants. Raises BadInput like `create`."""
     from actbench.activations.base import Scale
 
     activation = create(spec.name, width=width, **spec.options)

@@ -68,8 +68,6 @@ class TokenizerSection(Section):
 
 
 class BatchSection(Section):
-    """The batch of one optimiser step."""
-
     sequences: Positive = 64
     """the global batch size: sequences per step, summed over all devices"""
     length: Annotated[Integer, Field(ge=8)] = 128
@@ -103,13 +101,10 @@ class BudgetSection(Section):
 
 
 def _files(value: Any) -> Any:
-    """Expands a file name or a list of file names into a `files` corpus."""
     return {"source": "files", "files": value} if isinstance(value, str | list) else value
 
 
 class ValidationSection(Section):
-    """The validation split, and how often and on how much of it the model is evaluated."""
-
     fraction: Annotated[float, Field(gt=0, lt=0.5)] = 0.05
     """the fraction of the corpus that is held out for validation"""
     sequences: Positive = 512
@@ -124,8 +119,6 @@ class ValidationSection(Section):
 
 
 class CheckpointSection(Section):
-    """Checkpoints for `--resume`."""
-
     every_steps: Positive = 500
     """steps between checkpoints of the training state"""
 
@@ -164,7 +157,6 @@ class HardwareSection(Section):
 
     @property
     def processes(self) -> int:
-        """The total number of training processes (the world size)."""
         return self.devices * self.nodes
 
 
@@ -334,7 +326,6 @@ class Recipe(Section):
 
     @property
     def tokens_per_step(self) -> int:
-        """Tokens in one optimiser step."""
         return self.batch.sequences * self.batch.length
 
     @property

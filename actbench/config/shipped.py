@@ -14,7 +14,6 @@ TRY_SHORT, TRY_LONG = "femto/gpt-quiet", "femto/gpt-lasting"  # the short and th
 
 
 def shipped() -> dict[str, Path]:
-    """Every shipped file by its name."""
     names = {path: path.relative_to(FOLDER).with_suffix("").as_posix() for path in sorted(FOLDER.rglob("*.yaml"))}
     return {_without_folder_of_studies(name): path for path, name in names.items()}
 
@@ -33,7 +32,6 @@ def derived_recipes() -> dict[Path, str]:
 
 
 def is_shipped(path: Path) -> bool:
-    """Whether the file comes with actbench."""
     return path.resolve().is_relative_to(FOLDER.resolve())
 
 

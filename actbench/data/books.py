@@ -48,7 +48,6 @@ def get_books(folder: Path) -> int:
 
 
 def main(arguments: list[str]) -> int:
-    """Runs the command, and returns its exit code."""
     parser = argparse.ArgumentParser("python -m actbench.data.books", description="Download and check the books.")
     parser.add_argument("folder", nargs="?", default="books", type=user_path, help="default: books")
     folder = parser.parse_args(arguments).folder

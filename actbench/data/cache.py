@@ -48,14 +48,12 @@ class Entry:
 
 
 def root() -> Path:
-    """`$ACTBENCH_CACHE`, or `actbench` in `$XDG_CACHE_HOME`, or `~/.cache/actbench`."""
     if folder := os.environ.get("ACTBENCH_CACHE"):
         return user_path(folder)
     return user_path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "actbench"
 
 
 def work_folder(folder: Path) -> Path:
-    """Returns the folder in which an entry is built."""
     return folder.with_suffix(".work")
 
 
@@ -156,7 +154,6 @@ def folders() -> dict[str, Path]:
 
 
 def describe(folder: Path) -> dict[str, Any]:
-    """Returns an entry's row in `actbench data list`."""
     entry = open_entry(folder)
     facts = entry.facts if entry else {}
     tokens = facts.get("tokens")
@@ -190,7 +187,6 @@ def remove(folder: Path) -> int:
 
 
 def _on_disk(folder: Path) -> list[Path]:
-    """Returns the folders that an entry has on disk: its own folder and any work folders."""
     return [path for path in (folder, *folder.parent.glob(f"{folder.name}.*")) if path.is_dir()]
 
 
@@ -210,7 +206,6 @@ def _version(path: Path) -> list[Any]:
 
 
 def memoized(key: Any, compute: Callable[[], str]) -> str:
-    """Returns the result of `compute`, cached on disk by `key` (JSON data)."""
     text = recall(key)
     if text is None:
         text = compute()
@@ -219,7 +214,6 @@ def memoized(key: Any, compute: Callable[[], str]) -> str:
 
 
 def recall(key: Any, kind: str = "files") -> str | None:
-    """Returns the string that `remember` cached for a key, or None."""
     return _read(_memo_path(key, kind))
 
 

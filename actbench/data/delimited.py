@@ -27,7 +27,6 @@ def read_lines(path: Path) -> Iterator[str]:
 
 
 def too_long(what: str, where: str) -> BadInput:
-    """The error for a row that has more than MAX_ROW characters."""
     hint = "put each document on its own line (for a JSON list: jq -c '.[]'), or save the corpus as .txt"
     return BadInput(Problem(f"{what} has more than {MAX_ROW:,} characters, the limit for one row", where, hint=hint))
 

@@ -59,8 +59,6 @@ class TokenFacts(TypedDict):
 
 
 class SetFacts(TextSize):
-    """A named validation set."""
-
     hash: str
     corpus: CorpusFacts
     copies: NotRequired[CopyFacts]

@@ -46,7 +46,6 @@ class Row(dict[str, Any]):
 
 
 def two_columns(name: str, where: str) -> BadInput:
-    """Returns the error for a required column whose name occurs twice, with different values."""
     return BadInput(Problem(f"two columns mean {name}, and they disagree", where, hint="rename or delete one of them"))
 
 
@@ -64,12 +63,10 @@ def kind_of(path: Path) -> str:
 
 
 def begins_as_json(path: Path) -> bool:
-    """Returns whether a file starts like a JSON object or a JSON list of objects."""
     return _begins_with(path, r'\s*(\[\s*)?\{\s*"')
 
 
 def begins_as_strings(path: Path) -> bool:
-    """Returns whether a file starts like a JSON list of strings."""
     return _begins_with(path, r'\s*\[\s*"')
 
 
@@ -202,7 +199,6 @@ def _json_row(value: Any, where: str) -> Row:
 
 
 def _is_incomplete_json(line: str) -> bool:
-    """Whether a line of JSON is only the beginning of a value."""
     is_open_list = line.startswith("[") and not line.endswith("]")
     return is_open_list or line.endswith(("{", "[", ",", ":"))
 

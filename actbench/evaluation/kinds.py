@@ -12,13 +12,11 @@ def check_trained(run: Run) -> None:
 
 
 def check_pretraining(run: Run) -> None:
-    """Raises BadInput unless the run is a pre-training run, finished or not."""
     if run.kind != "pretrain":
         raise BadInput(Problem(f"{run.id} is not a pre-training run", hint=f"it is a run of kind {run.kind}"))
 
 
 def check_pretrained(run: Run) -> None:
-    """Raises BadInput unless the run is a finished pre-training run."""
     check_pretraining(run)
     if not run.is_finished:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="finish it with --resume"))

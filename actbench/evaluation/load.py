@@ -104,14 +104,12 @@ def start_tokens(run: Run) -> list[int]:
 
 
 def task_of(run: Run) -> Task:
-    """Returns the task that a run was fine-tuned on."""
     task = run.info["task"]
     kind = cast(Any, task["kind"])  # the store does not know the kinds of tasks
     return Task(task["name"], kind, tuple(task["labels"]), tuple(task["metrics"]), task["stand_in"])
 
 
 def task_record(task: Task) -> TaskRecord:
-    """Returns the `task` section of run.json, which `task_of` reads."""
     return {
         "name": task.name,
         "kind": task.kind,
@@ -134,7 +132,6 @@ def has_untrained_head(run: Run) -> bool:
 
 
 def device_of(run: Run) -> str:
-    """Returns the device on which to use a finished run's model."""
     return "cuda" if has_cuda() and run.recipe.hardware.device != "cpu" else "cpu"
 
 
@@ -159,7 +156,6 @@ def load_any(run: Run) -> Bert | Gpt | Finetuned:
 
 
 def load_on_device(run: Run) -> Bert | Gpt | Finetuned:
-    """Like `load_any`, on the run's device."""
     return load_any(run).to(device_of(run))
 
 

@@ -120,7 +120,6 @@ def f1_v2(text: str, question: Question) -> float:
 
 
 def normalize(text: str) -> str:
-    """Returns the text in lower case, without punctuation, articles and needless spaces."""
     return " ".join(ARTICLES.sub(" ", text.lower().translate(NO_PUNCTUATION)).split())
 
 

@@ -95,7 +95,6 @@ def _batches_of_rank(batches: Iterable[Batch], rank: int, world_size: int) -> It
 
 
 def perplexity_of(loss: float) -> float | None:
-    """Returns exp(loss), or None where that would overflow."""
     return math.exp(loss) if loss < 700 else None
 
 

@@ -43,8 +43,6 @@ class Tokens(NamedTuple):
 
 
 class TextIdentity(TypedDict):
-    """The part of an evaluation's identity that identifies its corpus."""
-
     text: str  # a hash
     held_out: bool
 
@@ -100,7 +98,6 @@ class Text:
 
     @property
     def file_bytes(self) -> int:
-        """The size of the files on disk."""
         with muted():
             return sum(path.stat().st_size for path in self._source().paths)
 

@@ -28,7 +28,6 @@ def trainings(run: Run) -> list[Run]:
 
 
 def tokens_hash(run: Run) -> str:
-    """Returns the `hash` of the run's TokenData."""
     return run.info["data"].get("tokens_hash", run.info["data"]["hash"])
 
 
@@ -105,7 +104,6 @@ def _earlier_readings(corpus: Corpus) -> Iterator[tuple[Corpus, int | None]]:
 
 
 def _switched_on(corpus: Corpus, key: str) -> Corpus:
-    """Returns the corpus with this key set to true, in every part that has the key."""
     if isinstance(corpus, MixtureCorpus):
         return corpus.model_copy(update={"parts": [_switched_on(part, key) for part in corpus.parts]})
     return corpus.model_copy(update={key: True}) if hasattr(corpus, key) else corpus
@@ -127,7 +125,6 @@ def trained_copies(run: Run, text: Callable[[], Packed], text_hash: str) -> Copi
 
 
 def texts_of(run: Run) -> set[str]:
-    """Returns identifiers of the run's training data. See `training_texts`."""
     data: Mapping[str, Any] = run.info["data"]
     corpus = data.get("corpus", {})
     return training_texts(corpus.get("parts", [corpus]))

@@ -118,8 +118,6 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
 
 
 class PredictionFile(TypedDict):
-    """A file of predictions, and the run and the test set behind it."""
-
     file: str
     task: str
     run: str

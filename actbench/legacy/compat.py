@@ -56,7 +56,6 @@ def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[
 
 
 def run_folder(runs: Path, names: Sequence[str]) -> Path:
-    """Returns the folder of the first name that exists, or the folder for `names[0]` if none exists."""
     for name in names:
         if (runs / name).exists():
             return runs / name
@@ -171,13 +170,11 @@ def with_wrong_mixture_weights(runs: Path, names: Sequence[str], tokens: TokenDa
 
 
 def sibling_runs(folder: Path) -> list[str]:
-    """Returns the names of the other folders that differ from this run's only in the hash."""
     names = runs_with_prefix(folder.parent, _prefix(folder.name))
     return [name for name in names if name != folder.name]
 
 
 def runs_with_prefix(runs: Path, prefix: str) -> list[str]:
-    """Returns the names of the folders in `runs` that consist of this prefix and a hash."""
     return _listing(runs).get(prefix, [])
 
 

@@ -34,7 +34,6 @@ def as_trained(model: BertSection | GptSection, code: Mapping[str, str]) -> Bert
 
 
 def correction_tags(model: BertSection | GptSection, spec: ActivationSpec) -> list[str]:
-    """The tags of this activation's code hash in a new run."""
     applies = {CORRECTED: is_corrected(model, spec), RESIZED: needs_resizing(model, spec)}
     return [tag for tag in applies if applies[tag]]
 

@@ -41,8 +41,6 @@ NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
 
 
 class Exported(TypedDict):
-    """The contents of a new archive."""
-
     runs: list[str]
     files: int
     bytes: int
@@ -51,8 +49,6 @@ class Exported(TypedDict):
 
 
 class Imported(TypedDict):
-    """What an import did."""
-
     imported: list[str]  # the new runs
     already_here: dict[str, list[str]]  # for each run that already existed, the files that only the archive has
     left_out: dict[str, list[str]]  # for each new run, the files in its manifest that the archive omits
@@ -125,7 +121,6 @@ def _has_learned_users_words(run: Run) -> bool:
 
 
 def with_parents(runs: Iterable[Run]) -> list[Run]:
-    """Returns the runs, and those of their ancestors that still exist."""
     chosen = list(runs)
     for child in chosen:  # the list grows: parents may have parents
         if child.parent_id is None or child.parent_id in [run.id for run in chosen]:

@@ -39,7 +39,6 @@ def replacing(path: Path) -> Iterator[Path]:
 
 
 def check_new(folder: Path) -> None:
-    """Raises BadInput unless the folder is missing or empty."""
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise BadInput(Problem("exists already and is not empty", str(folder), hint="give a new folder"))
 
@@ -83,7 +82,6 @@ def append(path: Path, text: str) -> None:
 
 
 def write_bytes(path: Path, data: bytes) -> None:
-    """Writes a file atomically."""
     with replacing(path) as temporary:
         temporary.write_bytes(data)
 
@@ -99,7 +97,6 @@ def write_json(path: Path, data: Any) -> None:
 
 
 def sha256(path: Path) -> str:
-    """The file's SHA-256 in hex."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
@@ -116,7 +113,6 @@ def _sha256_of_version(path: Path, *version: int) -> str:
 
 
 def flush(path: Path) -> None:
-    """Calls fsync on a file or a folder."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

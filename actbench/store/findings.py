@@ -18,8 +18,6 @@ class SimilarityFindings(TypedDict):
 
 
 class Distribution(TypedDict):
-    """The distribution of an activation's inputs or outputs."""
-
     mean: float
     sd: float
     below: float  # the fraction of values below the histogram's range
@@ -40,8 +38,6 @@ class SlotActivity(TypedDict):
 
 
 class GradientNorms(TypedDict):
-    """The L2 norms of the weight gradients of a whole block, of its feed-forward part and of its attention."""
-
     block: float
     feed_forward: float
     attention: float

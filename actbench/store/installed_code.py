@@ -25,7 +25,6 @@ class Accepted(TypedDict):
 
 
 def fingerprints(recipe: Recipe) -> dict[str, list[float]]:
-    """Returns the `fingerprint` of each activation that has one, by activation site."""
     custom = {slot: spec for slot, spec in placement(recipe.model).items() if not is_built_in(spec.name)}
     by_site = {slot: fingerprint(spec.name, spec.options) for slot, spec in custom.items()}
     return {slot: values for slot, values in by_site.items() if values}

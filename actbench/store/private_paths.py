@@ -102,7 +102,6 @@ def _clash(a: Path, b: Path) -> bool:
 
 
 def _with_paths(data: Any, change: Callable[[str], str]) -> Any:
-    """Returns the JSON data with `change` applied to every string that may be a path."""
     if isinstance(data, dict):
         return {key: value if key in USERS_TEXT else _with_paths(value, change) for key, value in data.items()}
     if isinstance(data, list):

@@ -50,7 +50,6 @@ class Condition:
 
     @cached_property
     def number(self) -> float | None:
-        """The value as a number, if it is one; in quotes it is text."""
         return float(self.raw_value) if NUMBER.fullmatch(self.raw_value) else None
 
     def matches(self, value: object) -> bool:
@@ -222,7 +221,6 @@ def without_file(value: str) -> str:
 
 
 def is_number(value: object) -> TypeGuard[float]:
-    """Whether the value is a number; booleans count as text."""
     return isinstance(value, float | int) and not isinstance(value, bool)
 
 

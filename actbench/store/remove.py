@@ -36,7 +36,6 @@ def children(ids: Collection[str], root: Path) -> dict[str, str]:
 
 
 def with_children(runs: Iterable[Run], root: Path) -> list[Run]:
-    """The runs and all their descendants."""
     by_id = {run.id: run for run in runs}
     while new := children(by_id, root).keys() - by_id.keys():
         by_id |= {name: Run(root / name) for name in sorted(new)}

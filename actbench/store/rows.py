@@ -47,8 +47,6 @@ class RouterStatistics(RouterLosses, total=False):
 
 
 class ValidationRow(AtStep, Clock, RouterStatistics):
-    """The loss on the validation data."""
-
     kind: Literal["validation"]
     loss: Number
     perplexity: NotRequired[float]
@@ -56,15 +54,11 @@ class ValidationRow(AtStep, Clock, RouterStatistics):
 
 
 class ValidationSetRow(AtStep, Clock, SetLoss):
-    """The loss on a named validation set."""
-
     kind: Literal["validation_set"]
     set: str
 
 
 class ExpertsRow(AtStep):
-    """The statistics of each layer's router."""
-
     kind: Literal["experts"]
     layers: Mapping[str, object]
 
@@ -90,8 +84,6 @@ class CoefficientsRow(AtStep, CoefficientValues):
 
 
 class RanksRow(AtStep):
-    """The ranks of the feed-forward matrices."""
-
     kind: Literal["ranks"]
     tokens: NotRequired[Number]
     seconds: NotRequired[Number]

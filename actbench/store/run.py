@@ -47,7 +47,6 @@ def identity_hash(identity: Mapping[str, object]) -> str:
 
 
 def data_sha256(data: Mapping[str, object]) -> str:
-    """The hash of JSON data, independent of key order."""
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()
 
 
@@ -347,7 +346,6 @@ def _hint(reference: str, ids: list[str], root: Path) -> str:
 
 
 def lock_of(folder: Path) -> FileLock:
-    """The lock that a process training into `folder` holds."""
     from filelock import FileLock  # slow to import, and most listings need no lock
 
     return FileLock(folder / ".lock")

@@ -378,7 +378,6 @@ def check[T](data: object, expected: type[T], where: str) -> T:
 
 
 def require(data: Mapping[str, object], keys: Iterable[str], where: str) -> None:
-    """Raises BadInput naming the first of the keys that the data lacks."""
     for key in keys:
         if key not in data:
             raise BadInput(Problem("damaged: missing", where, key))

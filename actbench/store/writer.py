@@ -66,7 +66,6 @@ class RunWriter:
         write_json(self.folder / "run.json", record)
 
     def log(self, row: Row) -> None:
-        """Appends one row to metrics.jsonl in a single write."""
         append(self.metrics_path, json.dumps(row, allow_nan=False) + "\n")
 
     def file_hashes(self) -> dict[str, tuple[int, str]]:
@@ -147,7 +146,6 @@ class PlannedRun(ABC):
 
     @property
     def run(self) -> Run:
-        """The run in its current state, finished or not."""
         return Run(self.folder)
 
     def write_once(self, write: Callable[[RunWriter], object]) -> Run:

@@ -110,7 +110,6 @@ def _check_sharding(block: ActivationSpec, d_model: int) -> None:
 
 @lru_cache  # a study calls this for every run; `cls` is in the key because the user may edit the file
 def _faults(model: BertSection | GptSection, slot: str, length: int, cls: type) -> list[Problem]:
-    """Returns the problems that rule out training a user's activation at this site."""
     spec = placement(model)[slot]
     build, width = _builder(model, slot)
     if changed := sorted(faults.changed_settings(build(), width)):  # such a call would invalidate the other checks
@@ -139,7 +138,6 @@ def _observed_faults(build: Callable[[], Activation], width: int, length: int) -
 
 @lru_cache
 def _warnings(model: BertSection | GptSection, slot: str, cls: type) -> list[str]:
-    """Returns warnings about a user's activation at this site: behaviour that is allowed, but may be unexpected."""
     spec = placement(model)[slot]
     name = spec.name
     build, width = _builder(model, slot)

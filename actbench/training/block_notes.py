@@ -80,7 +80,6 @@ def _listed(names: Iterable[str]) -> str:
 
 
 def block_faults(model: BertSection | GptSection, custom: CustomBlock) -> Iterator[str]:
-    """Yields each fault that would invalidate a comparison with the block, together with its remedy."""
     if reason := why_not_comparable(custom.blueprint):
         yield reason
     elif model.family == "gpt" and model.init_outputs == "zero" and not learns_from_zero(custom.blueprint):

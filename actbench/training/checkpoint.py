@@ -46,7 +46,6 @@ def save(
 
 
 def _first_not_finite(model: nn.Module) -> str | None:
-    """Returns the name of the first parameter with a value that is not finite in this process's shard."""
     for name, weight in model.named_parameters():
         if not local(weight).isfinite().all():
             return name
@@ -85,7 +84,6 @@ def read_if_usable(writer: RunWriter, hardware: Hardware) -> State | None:
 
 
 def restore(state: State, model: nn.Module, optimizer: torch.optim.Optimizer) -> None:
-    """Loads the saved weights and optimiser; each process takes its shards."""
     weights = model.state_dict()
     model.load_state_dict({name: shard_like(saved, weights[name]) for name, saved in state["model"].items()})
     parameters = []  # in the order in which the optimiser's state numbers them

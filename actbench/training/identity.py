@@ -37,12 +37,10 @@ SAMPLING = "2022-RAFT"  # names the sampling scheme, to distinguish runs that to
 
 
 def run_name(recipe: Recipe, identity: Identity, code: CodeHashes) -> str:
-    """Returns the name of a run that is pre-trained or imported."""
     return f"{name_prefix(recipe)}-{identity_hash({**identity, 'code': code})}"
 
 
 def name_prefix(recipe: Recipe) -> str:
-    """Returns a run's name without its hash."""
     model = recipe.model
     if not model.has_feed_forward:
         tag: str = model.attention
@@ -63,7 +61,6 @@ def activation_tag(model: BertSection | GptSection) -> str:
 
 
 def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
-    """Returns the `code_hash` of every user-defined activation, by activation site."""
     from actbench.legacy.corrected import correction_tags  # it imports torch
 
     hashes = {}

@@ -113,7 +113,6 @@ def _state(run: Run, planned: Plan) -> checkpoint.State | None:
 
 
 def _differs_in_budget_alone(run: Run, planned: Plan) -> bool:
-    """Whether the run differs from the planned run only in its budget. The checkpoint interval is ignored."""
     try:
         recorded = run.info["recipe"]
         budget = BudgetSection.model_validate(recorded["budget"])

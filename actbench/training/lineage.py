@@ -44,7 +44,6 @@ def sequences_read(recipe: Recipe, data: Mapping[str, Any], runs: Path) -> int:
 
 
 def first_sequence(recipe: Recipe) -> int:
-    """Returns the position in the data order at which the recipe's training begins."""
     return (recipe.start.skipped_sequences or 0) if recipe.start else 0
 
 

@@ -30,7 +30,6 @@ EXPERT_KEYS: Final = ("router_entropy", "busiest_expert", "idle_experts", "dropp
 
 
 def describe_run(planned: Plan, writer: RunWriter) -> None:
-    """Writes recipe.yaml, the tokenizer, the code of the user's activations, and run.json."""
     write_text(writer.folder / "recipe.yaml", dump(planned.recipe))
     data = data_record(planned.tokens.hash, planned.tokens.facts)
     if planned.set_facts:
@@ -51,7 +50,6 @@ def activation_inputs(model: Bert | Gpt, planned: Plan) -> dict[str, Tensor]:
 def save_results(
     writer: RunWriter, model: Bert | Gpt, initial: dict[str, Coefficients], inputs: dict[str, Tensor], planned: Plan
 ) -> None:
-    """Writes the weights, and each activation's coefficients and `inputs`."""
     # A sharded model holds only this process's shard. The full weights come from the checkpoint and stay on the CPU.
     if planned.hardware.strategy == "fsdp" and (state := checkpoint.read(writer)) is not None:
         model = skeleton(planned.recipe.model, planned.vocab_size, planned.recipe.context_length)
@@ -63,7 +61,6 @@ def save_results(
 
 
 def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_memory: int) -> Summary:
-    """The run's results, for its manifest."""
     rows = Run(writer.folder).metrics()
     training = [row for row in rows if row["kind"] == "train"]
     validation = [row for row in rows if row["kind"] == "validation"][-1]

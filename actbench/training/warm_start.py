@@ -65,8 +65,6 @@ def find_start(reference: str, runs: Path) -> Run:
 
 
 def find_parent(reference: str, runs: Path) -> Run:
-    """The run that `reference` names. Raises BadInput, which also says how to name a pretrained checkpoint."""
-
     def with_hint(problem: Problem) -> Problem:
         if reference.endswith(".ckpt"):  # a Trainer's checkpoint, for which `find_run` already gives a hint
             return problem
@@ -197,7 +195,6 @@ def _is_same_activation(written: Any, inherited: Any) -> bool:
 
 
 def _report_changes(recipe: Recipe, before: Recipe, parent: Run) -> None:
-    """Logs the changes of context length and activation. `before` is the parent's recipe."""
     if recipe.batch.length < before.context_length:
         kept = f"the model keeps the {before.context_length} positions of {parent.id}"
         log.info(f"{kept}; training and validation use the first {recipe.batch.length} (batch.length)")

@@ -159,7 +159,6 @@ def _made_safe[S: ActivationOptimizer](settings: S, section: str, choices: Choic
 
 
 def _has_trainable_coefficients(recipe: Recipe, slots: Iterable[str]) -> bool:
-    """Whether pre-training updates any coefficients at these activation sites."""
     placed = placement(recipe.model)
     settings = coefficient_settings(recipe.optimizer, list(placed))
     trained = [slot for slot in slots if slot != POOLER and not settings[slot].frozen]

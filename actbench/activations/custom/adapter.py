@@ -127,7 +127,6 @@ class Plain(Activation):
 
     @property
     def draws(self) -> bool:
-        """Whether the activation is stochastic and in training mode."""
         return self.noisy and self.training
 
 

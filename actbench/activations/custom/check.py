@@ -104,7 +104,6 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
 
 
 def check_for_comparison(name: str, options: Mapping[str, Any], as_typed: str) -> None:
-    """Runs the checks that a comparison requires, and raises BadInput for the first that fails."""
     for verdict in check(name, options, FOR_COMPARISON):
         if verdict.status != "fail":
             continue
@@ -151,7 +150,6 @@ def _initialisation(subject: Subject) -> str:
 
 
 def _shape(subject: Subject) -> str:
-    """The output has the input's shape and dtype."""
     for prefix, sharing in subject.sharings().items():
         module = subject.make(**sharing)
         for batch in BATCH_SHAPES:
@@ -259,8 +257,6 @@ def _gradient(subject: Subject) -> str:
 
 
 def _wrong_gradient(module: Activation, inputs: Sequence[Tensor]) -> str | None:
-    """Returns the name of the first input or coefficient whose gradient does not match finite differences."""
-
     def compute(*_: Tensor) -> Tensor:
         return module.compute(*map(torch.clone, inputs))
 

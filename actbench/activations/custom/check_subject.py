@@ -18,8 +18,6 @@ WIDTH = 8
 
 
 class Finding(Exception):
-    """A failed check or a note, with a message that explains it."""
-
     def __init__(self, words: str, status: Status = "fail"):
         super().__init__(words)
         self.status = status
@@ -27,18 +25,14 @@ class Finding(Exception):
 
 @dataclass(frozen=True)
 class Subject:
-    """The activation under test: its class and its constructor options."""
-
     cls: type[Activation]
     options: Mapping[str, Any] = field(default_factory=dict)
 
     @cached_property
     def width(self) -> int:
-        """The width F at which the activation is tested."""
         return suitable_width(self.cls, self.options, WIDTH)
 
     def make(self, **overrides: Any) -> Activation:
-        """Returns a new instance in evaluation mode."""
         return construct(self.cls, {**self.options, **overrides}, self.width).eval()
 
     def make_fp64(self, **overrides: Any) -> Activation:
@@ -68,7 +62,6 @@ class Subject:
 
 
 def leaves_of(module: nn.Module, inputs: Sequence[Tensor]) -> dict[str, Tensor]:
-    """Returns the tensors that get a gradient, by name: the inputs and the trainable coefficients."""
     input_names = ("x",) if len(inputs) == 1 else ("gate", "value")
     leaves = dict(zip(input_names, inputs, strict=True))
     for name, parameter in module.named_parameters():
@@ -78,7 +71,6 @@ def leaves_of(module: nn.Module, inputs: Sequence[Tensor]) -> dict[str, Tensor]:
 
 
 def gradients_of(function: Callable[..., Tensor], module: nn.Module, inputs: Sequence[Tensor]) -> dict[str, Tensor]:
-    """Returns the function's gradients with respect to every input and trainable coefficient, by name."""
     inputs = [x.detach().requires_grad_() for x in inputs]
     leaves = leaves_of(module, inputs)
     output = function(*map(torch.clone, inputs))  # the function may modify its inputs in place

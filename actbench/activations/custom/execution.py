@@ -32,8 +32,6 @@ MAX_DEPTH = 8
 
 @dataclass
 class Execution:
-    """One execution of a user's file."""
-
     package: str  # the package in `sys.modules` that holds its modules
     path: Path
     folders: list[Path]  # searched for the project's modules
@@ -45,7 +43,6 @@ class Execution:
     changed: set[str] = field(default_factory=set)  # the torch settings that the file changed (since restored)
 
     def modules(self) -> list[ModuleType]:
-        """Returns the file's module and the project modules that it has imported so far."""
         return [module for name, module in list(sys.modules.items()) if name.startswith(f"{self.package}.")]
 
     def discard(self) -> None:
@@ -144,7 +141,6 @@ def working_folder(cls: type) -> Path | None:
 
 
 def file_sets_dtype(cls: type) -> bool:
-    """Whether the class is from a user's file whose top level sets the default dtype."""
     execution = _executions.get(cls.__module__.partition(".")[0])
     return execution is not None and DTYPE in execution.changed
 
@@ -221,7 +217,6 @@ def _is_users_call() -> bool:
 
 
 def _package_root(path: Path) -> Path:
-    """Returns the parent of the file's outermost package, or the file's folder if it is not in a package."""
     root = path.parent
     while (root / "__init__.py").is_file() and root not in (root.parent, copy_folder(path)):
         root = root.parent
@@ -262,7 +257,6 @@ def _is_own(package: str) -> bool:
 
 
 def _location(module: Any) -> Path | None:
-    """A module's file, or a package's folder."""
     values = getattr(module, "__dict__", {})
     file = values.get("__file__")
     if isinstance(file, str):
@@ -274,7 +268,6 @@ def _location(module: Any) -> Path | None:
 
 
 def _added_to_path(execution: Execution) -> list[str]:
-    """The folders that the running file has put on `sys.path`."""
     return [str(Path(entry).resolve()) for entry in sys.path if entry not in execution.path_before]
 
 

@@ -132,7 +132,6 @@ def _state_of(activation: Activation) -> dict[str, Any]:
 
 
 def _mixes_two_rows(activation: Activation, width: int) -> bool:
-    """Whether the output for the first of two rows depends on the second row."""
     import torch
 
     x = torch.linspace(-1, 1, 2 * width).view(2, width)
@@ -144,7 +143,6 @@ def _mixes_two_rows(activation: Activation, width: int) -> bool:
 
 
 def _call(activation: Activation, x: Tensor) -> Tensor:
-    """Calls the activation on a copy of x. A gated activation receives x as both gate and value."""
     return activation(x.clone(), x.clone()) if activation.gated else activation(x.clone())
 
 
@@ -204,14 +202,12 @@ def loose_tensors(activation: Activation) -> dict[str, Tensor]:
 
 
 def loose_tensor_message(name: str, tensor: Tensor) -> str:
-    """Returns the error message for one of the `loose_tensors`."""
     key = name.rpartition(".")[2]
     remedy = f"nn.Parameter({key})" if tensor.requires_grad else f'self.register_buffer("{key}", ...)'
     return f"self.{name} is a tensor, but neither an nn.Parameter nor a buffer: make it {remedy}"
 
 
 def complex_parameters(module: nn.Module) -> list[str]:
-    """Returns the names of the trainable complex parameters."""
     parameters = module.named_parameters()
     return [name.removeprefix("module.") for name, value in parameters if value.requires_grad and value.is_complex()]
 
@@ -248,7 +244,6 @@ def unsaved_state(activation: Activation, width: int) -> list[str]:
 
 
 def unreached_parameters(activation: Activation, width: int) -> list[str]:
-    """Returns the names of the trainable parameters that receive no gradient in training mode."""
     import torch
 
     def reached_by(n_rows: int) -> set[str]:

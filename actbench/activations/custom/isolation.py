@@ -138,7 +138,6 @@ def _undo_patches(owner: Any, originals: dict[str, Any]) -> list[str]:
 
 
 def _inherited(owner: Any, name: str) -> Any:
-    """Returns the attribute that a class inherits under this name; None if there is none, and for a module."""
     for base in getattr(owner, "__mro__", ())[1:]:
         if name in vars(base):
             return vars(base)[name]

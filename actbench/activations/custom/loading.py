@@ -63,7 +63,6 @@ def from_file(path: Path, name: str) -> type[Activation]:
 
 
 def from_module(module_name: str, name: str) -> type[Activation]:
-    """Returns the activation `name` from an installed module. Raises BadInput if it cannot be loaded."""
     if module_name not in sys.modules:
         try:
             with isolated():
@@ -80,7 +79,6 @@ def from_module(module_name: str, name: str) -> type[Activation]:
 
 
 def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activation]:
-    """Returns the activation `name` from a module's globals. Raises BadInput if it is missing or unusable."""
     from actbench.activations.base import Activation
     from actbench.activations.custom.adapter import as_activation
 
@@ -174,5 +172,4 @@ def error_text(error: BaseException, where: str = "") -> str:
 
 
 def shown(path: Path) -> Path:
-    """Returns the path for use in a message: relative to the working directory if it lies inside it."""
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path

@@ -63,7 +63,6 @@ def _parts(value: Any) -> Any:
 
 
 def _without_generated(values: Any) -> dict[str, Any]:
-    """Returns a namespace without the GENERATED names, except for methods such as __init__."""
     kept = {}
     for name, value in values.items():
         is_method = isinstance(value, FunctionType) and name.endswith("__") and "annotate" not in name

@@ -44,7 +44,6 @@ def definition_hash(code: bytes, name: str) -> str:
 
 
 def _parse(code: bytes) -> list[ast.stmt] | None:
-    """Returns the file's statements without `if __name__ == "__main__":`, or None if it is not valid Python."""
     try:
         return [statement for statement in ast.parse(code).body if not _is_main_guard(statement)]
     except SyntaxError, ValueError:  # corrupted, or written for a later version of Python

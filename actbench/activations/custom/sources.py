@@ -107,7 +107,6 @@ def is_updated(name: str, recorded: str) -> bool:
 
 
 def installed_hash(name: str) -> str:
-    """Returns the hash of an installed activation's current definition."""
     cls = get(name)
     return definition_hash(_installed_code(cls) or b"", cls.__name__)
 
@@ -141,7 +140,6 @@ def can_be_executed_again(name: str, options: Mapping[str, Any]) -> bool:
 
 
 def contents(source: Path | bytes) -> bytes:
-    """Returns the bytes of a value of `Sources.copies`."""
     return source if isinstance(source, bytes) else source.read_bytes()
 
 

@@ -40,12 +40,10 @@ class Entry:
 
     @property
     def degrees(self) -> tuple[int, int]:
-        """The degrees (m, n) of the numerator and the denominator."""
         return len(self.numerator) - 1, len(self.denominator) - (self.version == "C")
 
 
 def names_file(text: object) -> bool:
-    """Whether the text is FILE or FILE:MODEL, where a file's name ends in .json."""
     return isinstance(text, str) and REFERENCE.fullmatch(text) is not None
 
 

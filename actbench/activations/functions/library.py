@@ -70,7 +70,6 @@ TRANSFORMERS: dict[str, Callable[..., Any]] = {  # only names that are neither b
 
 
 def names() -> list[str]:
-    """Returns all accepted names, in lower case."""
     return [*TORCH.lower().split(), *TRANSFORMERS]
 
 

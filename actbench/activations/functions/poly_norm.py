@@ -131,5 +131,4 @@ class _EagerPolyNorm(EagerForm):
         return grad_x, grad_weight.flatten(1).sum(1), grad.sum()
 
     def _divisor(self, x: Tensor) -> int:
-        """Returns the divisor of a row's sum of squares: F for "rms", and 1 for "l2"."""
         return x.shape[-1] if self.activation.norm == "rms" else 1

@@ -139,7 +139,6 @@ class RAF(Rational):
 
     @property
     def draws(self) -> bool:
-        """True for version D in training."""
         return self.version == "D" and self.training
 
     def compute(self, x: Tensor) -> Tensor:

@@ -41,7 +41,6 @@ def check_can_hold_activations(model: nn.Module) -> None:
 
 
 def active_adapter(model: nn.Module) -> str | None:
-    """The name of the adapter that is in use; None if the model has none."""
     for module in model.modules():
         if type(module).__module__.startswith("peft.") and getattr(module, "active_adapters", None):
             return str(module.active_adapters[0])  # type: ignore[index]
@@ -49,7 +48,6 @@ def active_adapter(model: nn.Module) -> str | None:
 
 
 def adapters_with_activations(model: nn.Module) -> set[str]:
-    """The names of the adapters that hold a swapped activation."""
     return {_adapter_of(name) for name, module in model.named_modules() if record_of(module)} - {""}
 
 

@@ -31,7 +31,6 @@ def check_bypassed(bypassed: Sequence[Slot], chosen: Sequence[Slot]) -> None:
 
 
 def report_calls(activation: nn.Module, name: str) -> None:
-    """Registers the hook with which a new activation reports its calls to the enclosing blocks."""
     vars(activation)["swap_name"] = name
     activation.register_forward_pre_hook(_before_activation)
 

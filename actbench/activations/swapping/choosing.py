@@ -54,7 +54,6 @@ def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] |
 
 
 def nothing_to_replace(model: nn.Module, reason: str) -> BadInput:
-    """Returns the error for a model with no replaceable activation, usually because `forward` calls it inline."""
     blocks = [module for module in model.modules() if block_matrices(module)]
     return BadInput(f"nothing to replace: {reason}. {lines_to_change(blocks)}")
 
@@ -74,7 +73,6 @@ def _matching(slots: Sequence[Slot], patterns: Sequence[str]) -> list[Slot]:
 
 
 def _own_name(slot: Slot) -> str:
-    """Returns the slot's name without the part that peft's wrapper adds."""
     return PEFT_COPY.sub("", slot.name)
 
 

@@ -32,7 +32,6 @@ def remember_code(activation: nn.Module, name: str) -> None:
 
 
 def save_code_hashes(model: nn.Module, folder: Path) -> None:
-    """Writes the hashes of the model's activations into the folder, if any of them comes from a user's file."""
     if hashes := _hashes(model.modules()):
         (folder / FILE).write_text(json.dumps(hashes, indent=2) + "\n", encoding="utf-8")
 

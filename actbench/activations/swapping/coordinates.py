@@ -158,12 +158,10 @@ def _link(activation: Any) -> None:
 
 
 def coordinates_of(activation: nn.Module) -> Coordinates | None:
-    """The coordinates of a swapped activation; None if it was not swapped in, or keeps its own parameters."""
     return getattr(activation, "swap_coordinates", None)
 
 
 def trainable(activation: nn.Module) -> dict[str, nn.Parameter]:
-    """Returns the trainable parameters, by name."""
     return {name: parameter for name, parameter in activation.named_parameters() if parameter.requires_grad}
 
 

@@ -42,7 +42,6 @@ def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> No
 
 
 def _try_is_changed(model: nn.Module, slot: Slot, sample: Any) -> bool | None:
-    """Whether the block modifies the activation's output; None if it cannot be run."""
     try:
         with torch.compiler.set_stance("force_eager"):
             return _is_changed(slot, _caller(model, slot, sample))

@@ -66,8 +66,6 @@ def _input_of(node: ast.AST) -> ast.expr | None:
 
 
 class _NameInput(ast.NodeTransformer):
-    """Replaces one subexpression with the name x."""
-
     def __init__(self, part: ast.expr):
         self.part = part
 

@@ -109,7 +109,6 @@ def _some_rows(rows: Tensor) -> Tensor:
 
 @torch.no_grad()
 def call(model: nn.Module, sample: Any) -> Any:
-    """Calls the model on the sample. Raises BadInput if that fails."""
     device = next(model.parameters(), torch.empty(0)).device
 
     def moved(value: Any) -> Any:

@@ -27,7 +27,6 @@ _SWAPS: Counter[str] = Counter()  # how often this process has swapped each func
 
 
 def is_distributed() -> bool:
-    """Whether this process belongs to a process group with more than one rank."""
     return distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1
 
 

@@ -56,7 +56,6 @@ class _Recomputing(Activation):
 
 
 def _is_transformed(tensor: Tensor) -> bool:
-    """Whether it is a tensor inside torch.func's vmap, grad or jvp."""
     return torch.func.debug_unwrap(tensor) is not tensor
 
 

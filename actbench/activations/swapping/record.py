@@ -103,13 +103,11 @@ def read_record(tensor: Tensor, where: str) -> SwapRecord:
 
 
 def record_of(module: object) -> SwapRecord | None:
-    """The record of a swapped activation; None for any other module or function."""
     return getattr(module, "__dict__", {}).get("swap_record")  # `getattr` would also find the record through a wrapper
 
 
 @contextmanager
 def fp32_by_default() -> Iterator[None]:
-    """Sets the default dtype to fp32 inside the context, whatever the user's program has set."""
     default = torch.get_default_dtype()
     torch.set_default_dtype(torch.float32)
     try:

@@ -85,7 +85,6 @@ def block_until_restored(model: nn.Module, of_adapter: bool) -> None:
 
 
 def check_restored(model: nn.Module, *_: Any) -> None:
-    """Raises BadInput if the model still needs `restore`."""
     if vars(model).get(BLOCKS):
         message = "the model was saved with swapped activations, and loaded without them"
         raise BadInput(Problem(message, hint="call actbench.restore(model, FOLDER) first"))

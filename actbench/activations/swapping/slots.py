@@ -32,8 +32,6 @@ PEFT_COPY = re.compile(r"(^|\.)(original_module|modules_to_save\.[^.]+)")
 
 
 class LinearShape(NamedTuple):
-    """The input and output widths of a linear layer."""
-
     inputs: int
     outputs: int
 
@@ -50,11 +48,9 @@ class Slot:
     matrices: tuple[LinearShape, ...] = ()  # the shapes of the block's linear layers, in order
 
     def get(self) -> Any:
-        """Returns the module or function currently in the slot."""
         return getattr(self.parent, self.attribute)
 
     def set(self, function: Any) -> None:
-        """Puts a module or function into the slot."""
         if not isinstance(function, nn.Module):
             delattr(self.parent, self.attribute)  # torch refuses to overwrite a submodule with a non-module
         setattr(self.parent, self.attribute, function)
@@ -84,8 +80,6 @@ class Slot:
 
 
 class AsModule(nn.Module):
-    """Wraps a function such as F.gelu as an nn.Module."""
-
     def __init__(self, function: Function):
         super().__init__()
         self.function = function
@@ -95,7 +89,6 @@ class AsModule(nn.Module):
 
 
 def slot_at(model: nn.Module, name: str) -> Slot:
-    """The slot of the submodule that has this name."""
     parent, _, attribute = name.rpartition(".")
     return Slot(name, model.get_submodule(parent), attribute)
 
@@ -113,7 +106,6 @@ def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
 
 @contextlib.contextmanager
 def undone_on_error(model: nn.Module, slots: Iterable[Slot]) -> Iterator[None]:
-    """Restores the slots' previous contents if the code inside the context fails or is interrupted."""
     with contextlib.ExitStack() as undo:
         for slot in slots:
             undo.callback(slot.set, slot.get())
@@ -133,13 +125,11 @@ def _fast_paths(model: nn.Module, slot: Slot) -> Iterator[tuple[nn.Module, str]]
 
 
 def ancestors(model: nn.Module, slot: Slot) -> list[nn.Module]:
-    """The modules that hold the slot, from the model itself to the slot's parent."""
     path = slot.name.split(".")
     return [model.get_submodule(".".join(path[:depth])) for depth in range(len(path))]
 
 
 def device_of(model: nn.Module, slot: Slot) -> torch.device:
-    """Returns the execution device of the parameters nearest to the slot."""
     for ancestor in reversed(ancestors(model, slot)):
         for module in ancestor.modules():
             if list(module.parameters(recurse=False)):
@@ -182,13 +172,11 @@ def all_slots(model: nn.Module) -> list[Slot]:
 
 
 def some(names: Sequence[str]) -> str:
-    """Joins the first few names for a message, and says how many more there are."""
     more = len(names) - NAMES_SHOWN
     return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
 def copy_on_cpu(module: nn.Module, dtype: torch.dtype) -> Any:
-    """A frozen copy of the module."""
     copied = copy.deepcopy(module).to("cpu", dtype).requires_grad_(False)
     copied.load_state_dict(module.state_dict())  # state dicts hold full-precision coefficients, even in a 16-bit model
     return copied
@@ -262,7 +250,6 @@ def _is_activation(function: Any, width: int | None) -> bool:
 
 
 def _matrices(modules: Iterable[nn.Module]) -> list[LinearShape]:
-    """The linear layers among these modules."""
     return [matrix for module in modules if (matrix := matrix_of(module))]
 
 

@@ -68,7 +68,6 @@ def rebuild(record: SwapRecord, state: Mapping[str, Tensor], prefix: str) -> Act
 
 
 def refuse_code(record: SwapRecord, remedy: str) -> None:
-    """Raises BadInput if building the activation would run code that the checkpoint names."""
     if record.code():
         message = f"the activation of {record.slot} runs code that the checkpoint names: {record.code()}"
         raise BadInput(Problem(message, hint=f"if you trust that code, {remedy}"))

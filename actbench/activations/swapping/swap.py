@@ -206,7 +206,6 @@ def swap(
 
 
 def _moved(model: nn.Module, name: str, sample: Any, before: Tensor | None) -> float | None:
-    """Returns the relative change of the model's output from `before`. Raises BadInput if the model now fails."""
     try:
         after = observe(model, sample, []).output
     except BadInput as error:

@@ -35,7 +35,6 @@ def stop_watching(model: nn.Module) -> None:
 
 
 def check_is_trained(model: nn.Module) -> None:
-    """Raises BadInput if the model contains a watched model that still looks untrained."""
     if any(module in _watched and _looks_untrained(module) for module in model.modules()):
         raise BadInput(IS_UNTRAINED)
 

@@ -51,7 +51,6 @@ def with_registered_names(source: Source) -> Source:
 
 
 def _activations(source: Source) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yields the dotted key and the mapping of each activation that has a name."""
     model = dict(children(source.data.get("model")))
     specs = {ACTIVATION: model.get("activation")}
     for index, override in children(model.get("activation_overrides")):

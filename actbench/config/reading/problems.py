@@ -49,7 +49,6 @@ def _problem(details: Any, source: Source, known: list[Key]) -> Problem:
 
 
 def _tag_problem(details: Any, source: Source, key: str) -> Problem:
-    """Reports a section whose tag, such as `family`, is missing or unknown."""
     context = details["ctx"]
     tag = context["discriminator"].strip("'")
     expected = context.get("expected_tags", "")
@@ -118,7 +117,6 @@ def _nearest_key(path: Key, known: list[Key]) -> str:
 
 
 def find_key(name: str, section: type[BaseModel]) -> str:
-    """The first dotted key of a section that ends in this name; "" if there is none."""
     keys = list(_known_keys(section, {}))
     sections = {key[:-1] for key in keys}
     for key in keys:
@@ -143,7 +141,6 @@ def _known_keys(section: type[BaseModel], data: Any, path: Key = ()) -> Iterator
 
 
 def _chosen_section(choices: list[type[BaseModel]], data: Any) -> type[BaseModel]:
-    """Returns the member of a union that the data's tag selects; the first if it selects none."""
     if isinstance(data, dict):
         given = {str(data[tag]) for tag in TAGS if tag in data}
         for section in choices:
@@ -195,7 +192,6 @@ def activation_problems(source: Source) -> Iterator[Problem]:
 
 
 def _selection(override: Any, slots: list[str]) -> tuple[list[str], list[Problem]]:
-    """The slots that an override selects, and its problems if it names a slot that the model lacks."""
     if not (slots and isinstance(override, dict)):
         return [], []
     try:

@@ -121,7 +121,6 @@ def read_recorded(data: dict[str, Any], where: str) -> Recipe:
 
 
 def read_recorded_settings[S: BaseModel](data: Any, section: type[S], where: str) -> S:
-    """Reads a run's recorded settings as `section`. Raises BadInput if this version cannot read them."""
     try:
         return section.model_validate(data)
     except ValidationError as error:
@@ -178,7 +177,6 @@ def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--s
 
 
 def override_source(key: str, value: Any, place: str) -> Source:
-    """One dotted key and its value as a source of its own, for merging."""
     parts = key.split(".")
     places = {".".join(parts[: i + 1]): place for i in range(len(parts))}
     places |= dict.fromkeys(_keys(value, key), place)
@@ -188,7 +186,6 @@ def override_source(key: str, value: Any, place: str) -> Source:
 
 
 def _keys(value: Any, key: str) -> Iterator[str]:
-    """The dotted keys within a value."""
     for part, item in children(value):
         yield f"{key}.{part}"
         yield from _keys(item, f"{key}.{part}")
@@ -262,7 +259,6 @@ def validate[S: BaseModel](source: Source, model: type[S]) -> S:
 
 
 def _with_texts(data: Any, texts: dict[str, str], prefix: str = "") -> Any:
-    """Replaces the values at the given dotted keys with these strings."""
     if isinstance(data, dict):
         return {key: _with_texts(value, texts, f"{prefix}{key}.") for key, value in data.items()}
     if isinstance(data, list):

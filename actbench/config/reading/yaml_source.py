@@ -25,7 +25,6 @@ class _Loader(yaml.SafeLoader):
 
 
 def _recognise(kind: str, pattern: str, first_characters: list[str]) -> None:
-    """Makes the loader read an unquoted value that matches the pattern as this kind."""
     _Loader.add_implicit_resolver(f"tag:yaml.org,2002:{kind}", re.compile(f"^({pattern})$"), first_characters)
 
 
@@ -77,7 +76,6 @@ def as_mapping(value: Any) -> dict[str, Any]:
 
 
 def children(value: Any) -> list[tuple[str, Any]]:
-    """Returns the entries of a mapping or a list, each with its part of a dotted key. Other values have none."""
     if isinstance(value, dict):
         return [(str(key), item) for key, item in value.items()]
     if isinstance(value, list):
@@ -111,7 +109,6 @@ def parse(text: str, name: str) -> Source:
 
 
 def _hint(message: str, mark: Any, name: str) -> str:
-    """Returns a hint with the likely fix for a syntax error at `mark`."""
     if "'\\t'" in message:
         return "use spaces instead of tabs"
     if "another document" in message:
@@ -131,7 +128,6 @@ def read(path: Path) -> Source:
 
 
 def _other_files(path: Path) -> str:
-    """Returns a hint for a missing file: a similar local or shipped name, or else the YAML files in its folder."""
     beside = []
     if path.parent.is_dir():
         beside = [file.name for file in sorted(path.parent.glob("*.y*ml"))]

@@ -37,7 +37,6 @@ def documents() -> list[str]:
 
 
 def _files() -> list[Path]:
-    """Returns the package's text files, without running its code. Returns none if it is not installed."""
     for package in importlib.metadata.distributions(name=PACKAGE):
         return sorted(Path(str(package.locate_file(FOLDER))).glob("*.txt"))
     return []

@@ -38,7 +38,6 @@ _UTF_16 = re.compile(r"(?:[^\0]\0){64}")  # ASCII text in UTF-16, read as UTF-8
 
 
 def unix_lines(blocks: Iterable[str]) -> Iterator[str]:
-    """Yields the blocks with all line endings converted to `\\n`."""
     lines = io.IncrementalNewlineDecoder(None, translate=True)
     yield from map(lines.decode, blocks)
     yield lines.decode("", final=True)
@@ -164,7 +163,6 @@ def _row_texts(path: Path, text_field: str) -> Iterator[str]:
 
 
 def _documents_of_rows(texts: Iterable[str], eos_strings: Sequence[str]) -> Iterator[list[str]]:
-    """Yields each document as a single block."""
     for text in texts:
         for document in split_text(text, eos_strings):
             yield [document]
@@ -200,7 +198,6 @@ def _blocks(path: Path) -> Iterator[str]:
 
 
 def _after_last_word(text: str) -> int:
-    """The position after the last character that ends a word; 0 if there is none."""
     return 1 + max(map(text.rfind, WORD_ENDS))
 
 

@@ -12,12 +12,10 @@ from operator import itemgetter
 
 
 def contains_eos(text: str, eos_strings: Sequence[str]) -> bool:
-    """Returns whether the text contains any of the EOS strings."""
     return any(eos in text for eos in eos_strings)
 
 
 def split_text(text: str, eos_strings: Sequence[str]) -> list[str]:
-    """Returns the texts before, between and after the EOS strings."""
     if not contains_eos(text, eos_strings):
         return [text]
     return re.split("|".join(map(re.escape, eos_strings)), text)
@@ -30,7 +28,6 @@ def split_blocks(blocks: Iterable[str], eos_strings: Sequence[str]) -> Iterator[
 
 
 def _numbered_pieces(blocks: Iterable[str], eos_strings: Sequence[str]) -> Iterator[tuple[int, str]]:
-    """Yields the strings between the EOS strings, each with the index of its document."""
     document = 0
     yield document, ""  # a text without blocks is a document too
     for block in blocks:

@@ -39,6 +39,5 @@ def blank_line(rows: Iterable[str]) -> str | None:
 
 
 def as_lines(rows: Iterable[str], blank: str) -> Iterator[str]:
-    """Yields each row with a trailing newline, and `blank` for an empty row."""
     for row in rows:
         yield row.removesuffix("\n") + "\n" if row else blank

@@ -35,7 +35,6 @@ def file_kind(path: Path) -> str:
 
 
 def file_sha256(path: Path) -> str:
-    """Returns the hash of a file's bytes. Raises BadInput if it cannot be read."""
     try:
         return cache.file_sha256(path)
     except OSError as error:

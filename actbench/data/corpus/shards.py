@@ -77,7 +77,6 @@ class ShardedCorpus:
 
     @property
     def held_out_share(self) -> float:
-        """The fraction of the bytes that are held out."""
         return float(self.index["bytes"][self.held_out].sum() / self.index["bytes"].sum())
 
     @property
@@ -123,7 +122,6 @@ class ShardedCorpus:
         self.index = np.concatenate(indices)
 
     def _shards_with_progress(self, tokenizer: Tokenizer | None) -> Iterator[Shard]:
-        """Yields the shards, tokenised if a tokenizer is given, and logs the progress periodically."""
         shards = self._shards()
         if tokenizer:
             shards = _tokenise(shards, tokenizer, self.jobs)
@@ -218,11 +216,9 @@ class ShardedCorpus:
             log.warning(f"{share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
 
     def texts(self) -> Iterator[Iterator[str]]:
-        """Yields the documents of all shards, each as an iterator over blocks of text."""
         return chain.from_iterable(shard.texts() for shard in self.shards)
 
     def texts_of_split(self, *, held_out: bool) -> Iterator[Iterator[str]]:
-        """Yields the held-out documents or the training documents, as blocks."""
         return compress(self.texts(), self.held_out == held_out)
 
     def write_tokens(self, file: BinaryIO, dtype: np.dtype, *, held_out: bool) -> dict[str, int]:
@@ -275,17 +271,14 @@ class Shard:
         return np.fromfile(self._token_file("counts"), np.int64)
 
     def texts(self) -> Iterator[Iterator[str]]:
-        """Yields each document's text as blocks."""
         with self.path.with_suffix(".text").open(encoding="utf-8", newline="") as file:
             yield from _documents(file.read, self.index()["characters"])
 
     def tokens(self, dtype: np.dtype) -> Iterator[Iterator[bytes]]:
-        """Yields each document's tokens as blocks."""
         with self._token_file("tokens").open("rb") as file:
             yield from _documents(file.read, self.token_counts() * dtype.itemsize)
 
     def tokenise(self, encoder: Encoder) -> Shard:
-        """Writes the shard's tokens, unless they are already on disk."""
         tokens_file = self._token_file("tokens")
         counts_file = self._token_file("counts")
         if not cache.checksum_matches(tokens_file, counts_file):

@@ -69,7 +69,6 @@ class Source:
 
     @property
     def paths(self) -> list[Path]:
-        """The source's files; empty if it is not read from files."""
         return [Path(file["path"]) for file in self.facts.get("files", ())]
 
     def _blocks(self) -> Iterator[str]:

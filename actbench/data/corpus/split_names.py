@@ -139,7 +139,6 @@ def _is_for_validation(entry: Path, entries: set[Path]) -> bool:
 
 
 def _is_within(path: Path, entries: set[Path]) -> bool:
-    """Whether the path is one of the entries, or below one."""
     return not entries.isdisjoint((path, *path.parents))
 
 

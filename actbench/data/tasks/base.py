@@ -29,7 +29,6 @@ class Example:
 
     @property
     def texts(self) -> tuple[str, ...]:
-        """The model's input texts."""
         return (self.text_a,) if self.text_b is None else (self.text_a, self.text_b)
 
     def content(self) -> tuple[Any, ...]:
@@ -38,7 +37,6 @@ class Example:
 
 
 def example_of(texts: Sequence[str], label: float) -> Example:
-    """Returns the example of one text, or of two."""
     second = texts[1] if len(texts) > 1 else None
     return Example(texts[0], second, label)
 
@@ -66,7 +64,6 @@ class Question:
 
     @property
     def texts(self) -> tuple[str, ...]:
-        """The model's input texts."""
         return self.text, self.context
 
     def content(self) -> tuple[Any, ...]:
@@ -122,7 +119,6 @@ class TaskData[E: (Example, Question)]:
 
 
 def has_outer_space(examples: Iterable[AnyExample]) -> bool:
-    """Returns whether any text starts or ends with white space."""
     return any(text != text.strip() for example in examples for text in example.texts)
 
 
@@ -179,12 +175,10 @@ def split_files(folder: Path, split: str, name: str, *, required: bool = True, s
 
 
 def file_facts(files: Sequence[Path]) -> dict[str, Any]:
-    """Returns the files' names and their sha256, for a run's manifest."""
     return {"file": ", ".join(file.name for file in files), "sha256": _sha256(files)}
 
 
 def _sha256(files: Iterable[Path]) -> str:
-    """Returns the sha256 of several files' bytes, one after the other, in hexadecimal."""
     total = hashlib.sha256()
     for file in files:
         with file.open("rb") as stream:

@@ -65,7 +65,6 @@ class Cut:
 
     @property
     def share(self) -> float:
-        """The fraction of the examples that are truncated."""
         return self.examples / max(1, self.of_examples)
 
 
@@ -238,7 +237,6 @@ def _tokenised(tokenizer: Tokenizer, texts: Iterable[str]) -> dict[str, tuple[np
 
 
 def _encodings(tokenizer: Tokenizer, texts: Sequence[Any], *, special: bool = False) -> Iterator[Any]:
-    """Yields the library's encodings of texts or pairs."""
     for start in range(0, len(texts), _ENCODE_BATCH_SIZE):
         yield from tokenizer.encode_batch(texts[start : start + _ENCODE_BATCH_SIZE], add_special_tokens=special)
 

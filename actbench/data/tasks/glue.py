@@ -183,7 +183,6 @@ def _suggest_table(problem: Problem) -> Problem:
 
 
 def expand(names: Iterable[str]) -> list[str]:
-    """Replaces the names of groups by their tasks; returns each task once."""
     tasks: list[str] = []
     for name in names:
         tasks += GROUPS.get(name, [name])
@@ -208,7 +207,6 @@ def task_folder(name: str, data: Path) -> Path:
 
 
 def holds_splits(folder: Path) -> bool:
-    """Whether a file of training or development rows lies directly in the folder."""
     splits = ("train", "dev", "dev_matched")
     files = [file for split in splits for file in split_files(folder, split, f"{split}.tsv", required=False)]
     return any(file.parent == folder for file in files)
@@ -224,7 +222,6 @@ def check_one_folder_each(names: Sequence[str], data: Path) -> None:
 def _read[T](
     name: str, files: Sequence[Path], parse: Callable[[Row], T], tolerance: float = 0
 ) -> tuple[list[T], dict[str, Any]]:
-    """Parses the files' rows, and returns the results with the files' metadata."""
     parsed: list[T] = []
     skipped = 0
     for file in files:

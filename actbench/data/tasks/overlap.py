@@ -66,7 +66,6 @@ def count_trained(examples: Sequence[AnyExample], trained_rows: Path) -> int:
 
 
 def _without[E: (Example, Question)](examples: Sequence[E], others: Sequence[E]) -> list[E]:
-    """Returns the examples whose texts do not occur in `others`. Labels are ignored."""
     excluded = {row_hash(example.texts) for example in others}
     return [example for example in examples if row_hash(example.texts) not in excluded]
 

@@ -190,7 +190,6 @@ def _passages(sentence: str) -> list[Passage]:
 
 
 def _balanced(n: int, random: np.random.Generator) -> np.ndarray:
-    """Returns `n` binary labels in random order, with balanced classes."""
     return random.permutation(np.arange(n) % 2)
 
 
@@ -220,7 +219,6 @@ def _swapped(passage: Passage, random: np.random.Generator) -> Sequence[str]:
 
 
 def _shuffled(passage: Passage, random: np.random.Generator) -> Sequence[str]:
-    """Returns the words in a random order that differs from the original."""
     words = passage
     while words == passage:
         words = tuple(passage[i] for i in random.permutation(len(passage)))

@@ -102,7 +102,6 @@ class RequestTask:
 
     @property
     def requests(self) -> list[Request]:
-        """The requests of all items, in their order."""
         return list(chain.from_iterable(item.requests for item in self.items))
 
 
@@ -227,7 +226,6 @@ def _files(folder: Path) -> list[Path]:
 
 
 def task_folder(name: str, data: Path) -> Path | None:
-    """Returns DATA/NAME or DATA/requests/NAME, whichever is there."""
     return next((folder for folder in (data / name, data / "requests" / name) if folder.is_dir()), None)
 
 
@@ -264,7 +262,6 @@ def _config(file: Path | None) -> dict[str, Any]:
 
 
 def _settings(config: dict[str, Any]) -> dict[str, Any]:
-    """Returns how the requests were made: OLMES' `task_config`."""
     settings = config.get("task_config")
     return settings if isinstance(settings, dict) else {}
 

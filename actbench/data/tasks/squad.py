@@ -99,12 +99,10 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
 
 
 def is_unspaced(character: str) -> bool:
-    """Whether the character is of a script that puts no spaces between words."""
     return unicodedata.name(character, "").startswith(UNSPACED_SCRIPTS)
 
 
 def _unspaced_share(questions: Sequence[Question]) -> float:
-    """Returns the fraction of the gold answers that use a script without spaces between words."""
     texts = []
     for question in questions:
         texts += [answer.text for answer in question.answers]

@@ -56,8 +56,6 @@ MAX_SHOWN = 10  # classes in a message
 
 @dataclass(frozen=True)
 class LabelledRow:
-    """A row's one or two texts, and its raw label."""
-
     texts: tuple[str, ...]
     label: Cell
 
@@ -130,7 +128,6 @@ def describe_table(data: TaskData[Example]) -> None:
 
 
 def labels_of(task: Task, facts: Mapping[str, Any]) -> Labels:
-    """Rebuilds a table's `Labels` from the task and from the metadata `facts` that a fine-tuning run recorded."""
     return Labels(task.labels, **facts.get("score", {}))
 
 
@@ -145,7 +142,6 @@ def read_labelled(file: Path, task: Task, facts: Mapping[str, Any]) -> tuple[lis
 
 
 def read_unlabelled(file: Path, facts: Mapping[str, Any]) -> list[Example]:
-    """Reads the texts of a file that has the text columns of a run's fine-tuning table."""
     _first_row(file)
     texts, _ = parse_rows(file, partial(_texts, facts["columns"]["text"]))
     return [example_of(of_row, label=0.0) for of_row in texts]
@@ -209,7 +205,6 @@ def _given_column(name: str, columns: Sequence[str], file: Path) -> str:
 
 
 def _normalised_name(name: str) -> str:
-    """Returns a name in lower case without punctuation, so that "Sentence 1" and "sentence_1" are the same."""
     return re.sub(r"[\W_]", "", name.lower())
 
 
@@ -224,7 +219,6 @@ def _first_row(file: Path) -> Row:
 
 
 def _files(table: TableSection) -> dict[str, list[Path]]:
-    """Returns the files of the split "train", and those of "dev" if there are any."""
     data = Path(table.data)
     files = {"train": [data], "dev": []}
     if data.is_dir():

@@ -71,7 +71,6 @@ class ActbenchLM(TemplateLM):
 
     @property
     def prefix_token_id(self) -> int:
-        """The token that stands for an empty context."""
         return self.scorer.empty_context[0]
 
     @property
@@ -223,7 +222,6 @@ def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
 
 
 def _metric(key: str) -> str:
-    """Returns "exact_match" for "exact_match,strict-match"."""
     return key.partition(",")[0]
 
 

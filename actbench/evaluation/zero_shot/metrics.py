@@ -103,5 +103,4 @@ def _likeliest(item: Item, scores: Sequence[Score], length: Callable[[str], int]
 
 
 def standard_error(values: Sequence[float]) -> float | None:
-    """Returns the sample standard deviation over the square root of n; None for a single value."""
     return stdev(values) / math.sqrt(len(values)) if len(values) > 1 else None

@@ -29,8 +29,6 @@ SAMPLE = 100_000  # number of tokens from which the fraction of unknown tokens i
 
 
 class Request(NamedTuple):
-    """The tokens of a context and of the continuation to score."""
-
     context: list[int]
     continuation: list[int]
 
@@ -70,7 +68,6 @@ class Scorer:
 
     @property
     def end_of_text(self) -> int:
-        """The id of the end-of-text token. Raises BadInput if the tokenizer has none, like a character tokenizer."""
         return self._id(self._end)
 
     @property

@@ -52,8 +52,6 @@ NOT_CLIPPED = (
 
 @dataclass(frozen=True)
 class FinetunePlan(PlannedRun):
-    """The plan to fine-tune one pre-trained run on one task with one seed."""
-
     parent: Run
     data: TaskData
     settings: FinetuneSettings
@@ -98,7 +96,6 @@ class FinetunePlan(PlannedRun):
 
     @property
     def train_examples(self) -> int:
-        """The number of training examples."""
         return self.settings.train_size or max_train_size(self.data, self.settings)
 
     def train_and_selection(self) -> tuple[list[Any], list[Any]]:

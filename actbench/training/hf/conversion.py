@@ -88,7 +88,6 @@ class Architecture:
 
 
 def import_transformers() -> Any:
-    """Imports `transformers`, with progress bars and warnings turned off."""
     import transformers
 
     transformers.logging.set_verbosity_error()
@@ -121,7 +120,6 @@ def read_config(settings: Mapping[str, Any], where: str) -> Architecture:
 
 
 def _model_section(config: Any, kind: str) -> dict[str, Any]:
-    """Converts a configuration of `transformers` to a recipe's model section."""
     keys = KEYS[kind]
     activation = dict(ACTIVATIONS[getattr(config, keys.activation)])
     if kind in GATED:
@@ -147,7 +145,6 @@ def _model_section(config: Any, kind: str) -> dict[str, Any]:
 
 
 def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterator[tuple[str, str]]:
-    """Yields each config.json key that has an unsupported value, with the reason."""
     keys = KEYS[kind]
     required: dict[str, Any] = dict(REQUIRED)
     if kind in ENCODERS:
@@ -178,7 +175,6 @@ def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterato
 
 
 def _supported_activations(kind: str) -> list[str]:
-    """Returns the values of `hidden_act` that are supported in this type of model."""
     if kind in ENCODERS:
         return [name for name, spec in ACTIVATIONS.items() if spec["name"] == "gelu"]
     if kind in GATED:

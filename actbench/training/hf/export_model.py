@@ -307,7 +307,6 @@ def model_type(model: BertSection | GptSection) -> str:
 
 
 def _model_problems(model: BertSection | GptSection) -> list[Problem]:
-    """Returns a problem for each key that prevents the export, with a supported value where there is one."""
     problems = []
     for key, values in SUPPORTED.items():
         if hasattr(model, key) and getattr(model, key) not in values:
@@ -328,7 +327,6 @@ def _model_problems(model: BertSection | GptSection) -> list[Problem]:
 
 
 def library_activation(spec: ActivationSpec) -> str | None:
-    """The name that `transformers` has for an activation, or None."""
     if spec.matched_scale is not None:
         return None
     written = {"name": spec.name, **canonical(spec.name, spec.options)}

@@ -68,7 +68,6 @@ def _public_recipe(run: Run) -> dict[str, Any]:
 
 
 def _without_folders(value: Any) -> Any:
-    """Shortens each path in JSON data to its last component."""
     if isinstance(value, dict):
         return {key: _without_folders(item) for key, item in value.items()}
     if isinstance(value, list):

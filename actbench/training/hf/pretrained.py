@@ -126,7 +126,6 @@ class Checkpoint:
 
     @property
     def shards(self) -> list[Path]:
-        """The weight files without their index."""
         return [file for file in self.weights if file.suffix != ".json"]
 
     def check_is_as_configured(self) -> None:
@@ -148,7 +147,6 @@ class Checkpoint:
 
     @property
     def tokenizer_kind(self) -> str:
-        """The recipe's `tokenizer.kind`."""
         return "wordpiece" if self.architecture.model_type in ("bert", "distilbert") else "byte_bpe"
 
     @property
@@ -344,7 +342,6 @@ def _read_shard(file: Path) -> Weights:
 
 
 def _tensor_names(file: Path) -> list[str]:
-    """The names in a weight file. Raises BadInput as `_read_shard` does."""
     import torch
     from safetensors import safe_open
 
@@ -357,7 +354,6 @@ def _tensor_names(file: Path) -> list[str]:
 
 @contextmanager
 def _reading(file: Path) -> Iterator[None]:
-    """Turns any error in reading a weight file into BadInput."""
     try:
         yield
     except Exception as error:  # from torch, safetensors or pickle

@@ -38,7 +38,6 @@ NEED_OWN_LOADER = {
 
 
 def check_is_recipe(recipe: object) -> None:
-    """Raises BadInput if the argument is not a Recipe, for example if it is a recipe's name or path."""
     if not isinstance(recipe, Recipe):
         _refuse("recipe", f"expected a Recipe, not {recipe!r}", "read it with actbench.config.load_recipe")
 
@@ -143,7 +142,6 @@ def _foreign_coefficient(model: nn.Module) -> str | None:
 
 
 def budget_in_steps(recipe: Recipe) -> int:
-    """Returns the recipe's number of steps. Raises BadInput if the budget is given in minutes."""
     if recipe.total_steps is None:
         _refuse("budget.minutes", "under a Trainer, the schedule counts steps", "give budget.steps or budget.tokens")
     return recipe.total_steps
@@ -180,7 +178,6 @@ def check_agreement(trainer: Trainer, recipe: Recipe) -> None:
 
 
 def check_whole_epochs(trainer: Trainer) -> None:
-    """Raises BadInput if an epoch would end within a step."""
     accumulate, length = trainer.accumulate_grad_batches, trainer.num_training_batches
     if math.isfinite(length) and length % accumulate and not trainer.fast_dev_run:
         message = f"ends a step after {length % accumulate} of its {accumulate} micro-batches (batch.accumulate)"
@@ -199,7 +196,6 @@ def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) ->
 
 
 def check_whole_step(recipe: Recipe, n_accumulated: int) -> None:
-    """Raises BadInput if the Trainer ends a step after more or fewer micro-batches than `batch.accumulate`."""
     accumulate = recipe.batch.accumulate
     if n_accumulated == 0:
         _refuse("training_step", "skips the recipe's step", "call super().training_step, or set compute_loss")
@@ -279,7 +275,6 @@ def _loads_with_weights_only(value: object) -> bool:
 
 
 def warn(trainer: Trainer, message: str) -> None:
-    """Logs a warning on rank 0 only."""
     if trainer.is_global_zero:
         log.warning(message)
 

@@ -53,8 +53,6 @@ FORWARD_PASSES_PER_STEP = 3  # a backward pass costs about two forward passes
 
 @dataclass(frozen=True)
 class CheckpointContents:
-    """What a checkpoint holds."""
-
     recipe: Recipe
     vocab_size: int
     step: int

@@ -54,7 +54,6 @@ class TrainingModule(RecipeModule):
         self._temporarily_frozen: list[nn.Parameter] = []  # frozen only for a fit, or a part of one
 
     def configure_optimizers(self) -> torch.optim.Optimizer:
-        """Returns the recipe's optimiser, with its parameter groups."""
         if self._record.get("plain_adamw") and self.trainer.ckpt_path:
             return plain_adamw(self.model, self.recipe.optimizer)
         trainable = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
@@ -63,7 +62,6 @@ class TrainingModule(RecipeModule):
         return optimizer
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
-        """Returns a micro-batch's loss plus any router losses."""
         with self._fastest_matmul():
             return super().training_step(batch, self._earlier_batches + batch_index)
 
@@ -134,7 +132,6 @@ class TrainingModule(RecipeModule):
         self._check_tokenizer()
 
     def on_validation_start(self) -> None:
-        """Raises BadInput if `Trainer.validate` was given data with a different tokenizer from the model's."""
         if self._stage != "fit":
             self._check_tokenizer()
 
@@ -266,7 +263,6 @@ class TrainingModule(RecipeModule):
 
     @property
     def _precision(self) -> str:
-        """The Trainer's precision, under the name that recipes use."""
         return "bf16" if self.trainer.precision in ("bf16-mixed", "bf16-true") else "fp32"
 
     @property

@@ -317,7 +317,6 @@ class PretrainingModule(TrainingModule):
         return arguments
 
     def _check_modules(self) -> None:
-        """Warns before the first step if the model's modules no longer match the recipe."""
         if _kinds_of_modules(self.model) != self._kinds:
             problem = "the model's architecture does not match its recipe, so `runs import` will refuse its checkpoints"
             warn(self.trainer, f"{problem}: only a module that is changed in the same way can load them")

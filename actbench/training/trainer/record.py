@@ -57,7 +57,6 @@ class Record(TypedDict, total=False):
 
 
 def read_record(checkpoint: Mapping[str, Any], where: str) -> Record:
-    """Returns the record in a checkpoint. Raises BadInput if the record is damaged."""
     if KEY not in checkpoint:
         recipe = checkpoint.get("hyper_parameters", {}).get("recipe")
         return {"recipe": recipe} if isinstance(recipe, dict) else {}
@@ -104,7 +103,6 @@ def edited_activations(record: Record, recipe: Recipe, code: Mapping[str, str]) 
 
 
 def uncompiled_name(name: str) -> str:
-    """Returns a weight's name without the "_orig_mod." that `torch.compile(module)` inserts."""
     return name.replace("_orig_mod.", "")
 
 

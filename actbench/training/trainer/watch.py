@@ -56,7 +56,6 @@ def described(owner: object, settings: Mapping[str, object]) -> str:
 
 
 def users_callbacks(trainer: Trainer) -> list[str]:
-    """Describes the callbacks that are not Lightning's own."""
     callbacks = [each for each in trainer.callbacks if not type(each).__module__.startswith("lightning.")]
     return [described(callback, vars(callback)) for callback in callbacks]
 

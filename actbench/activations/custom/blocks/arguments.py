@@ -50,7 +50,6 @@ class Config:
         return getattr(self, name, default)
 
     def fields_read(self) -> dict[str, Any]:
-        """The fields that the block has read so far."""
         return {name: self._offered[name] for name in vars(self) if name in self._offered}
 
     def fields_asked_for(self) -> dict[str, Any]:
@@ -92,7 +91,6 @@ def block_arguments(cls: type, options: Mapping[str, Any], width: int, model: Bl
 
 
 def missing_arguments(cls: type, arguments: Mapping[str, Any]) -> list[str]:
-    """Returns the names of the required constructor arguments that are not in `arguments`."""
     return [each.name for each in block_parameters(cls) if each.default is each.empty and each.name not in arguments]
 
 
@@ -119,7 +117,6 @@ def _is_open(default: Any) -> bool:
 
 
 def has_setting(options: Mapping[str, Any], setting: str) -> bool:
-    """Whether the options set this argument or config field."""
     name, _, key = setting.partition(".")
     return key in options.get(name, {}) if key else name in options
 
@@ -133,7 +130,6 @@ def with_setting(options: Mapping[str, Any], setting: str, value: Any) -> dict[s
 
 
 def without_settings(options: Mapping[str, Any], settings: Collection[str]) -> dict[str, Any]:
-    """The options without these arguments and fields."""
     kept = {name: value for name, value in options.items() if name not in settings}
     for name, value in kept.items():
         if isinstance(value, dict):
@@ -190,7 +186,6 @@ def fields_of(config: Any) -> dict[str, Any]:
 
 
 def _annotation(cls: Any, parameter: inspect.Parameter) -> Any:
-    """Returns the argument's type annotation, resolving a string annotation if possible."""
     with suppress(NameError, KeyError, TypeError):
         return get_type_hints(cls.__init__)[parameter.name]
     return parameter.annotation

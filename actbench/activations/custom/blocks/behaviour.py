@@ -41,7 +41,6 @@ class WithoutDropout(TorchFunctionMode):
 
 
 def is_frozen(factory: BlockFactory) -> bool:
-    """Whether the block has parameters and none is trainable, as in inference-only code."""
     with observing():
         is_trainable = [parameter.requires_grad for parameter in factory.build().parameters()]
     return bool(is_trainable) and not any(is_trainable)

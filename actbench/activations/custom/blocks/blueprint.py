@@ -18,8 +18,6 @@ from actbench.activations.custom.isolation import isolated, silenced
 
 @dataclass(frozen=True)
 class BlockFactory:
-    """Builds a custom block from its class, its options, the model's width D and the model's other properties."""
-
     cls: type[Activation]
     options: Mapping[str, Any] = field(hash=False)
     width: int
@@ -49,7 +47,6 @@ class BlockFactory:
         return settings
 
     def changed(self, setting: str, value: Any) -> Self:
-        """Returns a copy of this factory with an option that sets one of its `settings` to `value`."""
         return replace(self, options=with_setting(self.options, setting, value))
 
 

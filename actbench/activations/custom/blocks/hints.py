@@ -71,7 +71,6 @@ def _with_open_size(completed: BlockFactory, options: Mapping[str, Any]) -> Bloc
 
 
 def _starting_points(factory: BlockFactory) -> Iterator[BlockFactory]:
-    """Yields the factory unchanged, and then variants that pass the model's sizes to each setting in turn."""
     yield factory
     settings = [parameter.name for parameter in block_parameters(factory.cls) if not is_config(parameter)]
     settings += open_fields(factory.cls)
@@ -101,7 +100,6 @@ def _completions(factory: BlockFactory) -> Iterator[BlockFactory | None]:
 
 
 def _examples(cls: type, setting: str) -> list[Any]:
-    """Returns the EXAMPLES, without floats if the argument is annotated as int."""
     is_whole = any(each.name == setting and each.annotation in (int, "int") for each in block_parameters(cls))
     return [value for value in EXAMPLES if not (is_whole and isinstance(value, float))]
 

@@ -203,7 +203,6 @@ def random_parameters(factory: BlockFactory) -> set[str]:
 
 @functools.lru_cache
 def random_biases(factory: BlockFactory) -> list[str]:
-    """Returns the biases of linear and convolutional layers that are randomly initialised."""
     with observing():
         parts = dict(factory.build().named_modules())
     biases = [f"{name}.bias" for name, part in parts.items() if isinstance(part, nn.Linear | nn.Conv1d | nn.Conv2d)]

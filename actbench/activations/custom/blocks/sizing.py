@@ -62,7 +62,6 @@ _observed: dict[tuple[type, str], dict[str, SizeSetting]] = {}
 
 
 def sized_arguments(cls: type, options: Mapping[str, Any], width: int, model: BlockContext) -> dict[str, Any]:
-    """Returns the constructor's arguments: `block_arguments`, with the `size_values` filled in."""
     given = for_constructor(options)
     for setting, value in size_values(cls, options, width, model).items():
         given = with_setting(given, setting, value)
