@@ -7,6 +7,8 @@ recipe's corpus, budget and optimiser, and takes the model and the tokenizer fro
 starts from. `--set` may change only the model settings that the weights do not depend on. The example changes the
 activation: a rational activation function (RAF) is *swapped in* for GELU, and is initialised to approximate GELU.
 `load_initial_weights` then copies all other weights from the parent. warm_start_defaults.py decides the learning rates.
+
+Throughout, `before` is the parent's recipe, and `recipe` is the new run's.
 """
 
 import json
@@ -89,47 +91,30 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
         message = f"{parent.id} was trained on associative recall; only a model of text can be trained further"
         raise BadInput(Problem(message, "--from", hint="train it from scratch with a larger budget.steps"))
     before = recipe_of(parent)
+
+    # 1. Merge the user's file, the parent's sections and `--set`, in that order.
     file = read_recipe(path)
-    inherited: dict[str, dict[str, Any]] = {
-        "model": before.model.model_dump(mode="json"),
-        "tokenizer": {"kind": before.tokenizer.kind, "file": str(parent.file(TOKENIZER))},
-    }
-    for name, section in inherited.items():
-        if differences := list(_differences(file.data.get(name), section)):
+    inherited = _inherited_sections(parent, before)
+    for name in ("model", "tokenizer"):
+        if differences := list(_differences(file.data.get(name), inherited[name])):
             log.info(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
-    weights = parent.file_hashes[WEIGHTS]
-    inherited["start"] = {"run": str(parent.folder), "weights": weights, "positions": before.context_length}
-    source = apply_overrides(Source({**file.data, **inherited}, file.places), changes)
-    choices = Choices(path, source)
-    source = with_parents_finetuning(source, choices, parent)
-    requested = source.data["model"]
-    if not isinstance(requested, dict):
-        raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", source.place("model"), "model"))
-    block_widths = {width for slot, width in widths(before.model).items() if slot != POOLER}
-    problems = list(_contradictions(source, inherited, block_widths, parent))
-    problems += _overruled_choices(path, file, source, parent)
+    merged = apply_overrides(Source({**file.data, **inherited}, file.places), changes)
+    choices = Choices(path, merged)
+    merged = with_parents_finetuning(merged, choices, parent)
 
-    if requested != inherited["model"]:
-        model = with_raf_init(requested) if _fits_new_rafs(before) else requested
-        if len(block_widths) == 1 and inherited["model"].get("moe") is None:
-            (d_ff,) = block_widths
-            # The linear layers keep their shapes with any activation.
-            model = {**model, "d_ff": d_ff, "ffn_width": "fixed"}
-        source = Source({**source.data, "model": model}, source.places)
-    recipe = recipe_from(source)
-    swapped_in = {short_name(spec.name) for spec in _swapped(recipe, before).values()}
-    trained = [spec.name for spec in placement(recipe.model).values() if short_name(spec.name) not in swapped_in]
-    recipe = recipe.model_copy(update={"model": with_layer_indices(recipe.model, trained)})
-    if is_scaled(before.model):
-        recipe = recipe.model_copy(update={"model": with_inherited_scales(recipe.model, before.model)})
-
+    # 2. Make it a recipe that fits the parent's weights.
+    if not isinstance(merged.data["model"], dict):
+        raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", merged.place("model"), "model"))
+    problems = [*_contradictions(merged, inherited, before, parent), *_overruled_choices(path, file, merged, parent)]
+    recipe = _fitted_to_parent(merged, before)
     problems += gate_problems(recipe, before)
     if not recipe.model.rotary and recipe.batch.length > before.context_length:
         message = f"{parent.id} has positions for {before.context_length} tokens, not {recipe.batch.length}"
-        problems.append(Problem(message, source.place("batch.length"), "batch.length"))
+        problems.append(Problem(message, merged.place("batch.length"), "batch.length"))
     if problems:
         raise BadInput(problems)
 
+    # 3. Replace the optimiser's settings where they suit only training from scratch.
     if is_published(parent):
         recipe = with_published_lrs(recipe, choices, parent)
     swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
@@ -140,14 +125,48 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     return recipe
 
 
+def _inherited_sections(parent: Run, before: Recipe) -> dict[str, dict[str, Any]]:
+    weights = parent.file_hashes[WEIGHTS]
+    return {
+        "model": before.model.model_dump(mode="json"),
+        "tokenizer": {"kind": before.tokenizer.kind, "file": str(parent.file(TOKENIZER))},
+        "start": {"run": str(parent.folder), "weights": weights, "positions": before.context_length},
+    }
+
+
+def _fitted_to_parent(merged: Source, before: Recipe) -> Recipe:
+    """Validates the recipe, with activations that continue the parent's: the same widths, layer indices and scales."""
+    section = merged.data["model"]
+    if section != before.model.model_dump(mode="json"):
+        if _fits_new_rafs(before):
+            section = with_raf_init(section)
+        block_widths = _block_widths(before)
+        if len(block_widths) == 1 and getattr(before.model, "moe", None) is None:
+            # The linear layers keep their shapes with any activation.
+            section = {**section, "d_ff": block_widths.pop(), "ffn_width": "fixed"}
+        merged = Source({**merged.data, "model": section}, merged.places)
+    recipe = recipe_from(merged)
+
+    swapped_in = {short_name(spec.name) for spec in _swapped(recipe, before).values()}
+    trained = [spec.name for spec in placement(recipe.model).values() if short_name(spec.name) not in swapped_in]
+    model = with_layer_indices(recipe.model, trained)
+    if is_scaled(before.model):
+        model = with_inherited_scales(model, before.model)
+    return recipe.model_copy(update={"model": model})
+
+
+def _block_widths(recipe: Recipe) -> set[int]:
+    return {width for slot, width in widths(recipe.model).items() if slot != POOLER}
+
+
 def _contradictions(
-    source: Source, inherited: dict[str, dict[str, Any]], block_widths: set[int], parent: Run
+    source: Source, inherited: dict[str, dict[str, Any]], before: Recipe, parent: Run
 ) -> Iterator[Problem]:
     """Yields a problem for each change to the inherited sections that the parent's weights do not allow."""
     model = inherited["model"]
-    same_size: dict[str, Iterable[Any]] = {"d_ff": block_widths, "ffn_width": ["fixed"]}  # these keep the width
+    keep_the_width: dict[str, Iterable[Any]] = {"d_ff": _block_widths(before), "ffn_width": ["fixed"]}
     for key, value in source.data["model"].items():
-        if key in model and key not in CHANGEABLE and value not in (model[key], *same_size.get(key, ())):
+        if key in model and key not in CHANGEABLE and value not in (model[key], *keep_the_width.get(key, ())):
             yield Problem(f"{parent.id} has {model[key]}, not {value}", source.place(f"model.{key}"), f"model.{key}")
     for section in ("tokenizer", "start"):
         if source.data[section] != inherited[section]:
