@@ -34,7 +34,7 @@ def _ladder() -> str:
     for rung, file in enumerate((settings.LONG_RECIPES["muon"], *settings.HIGHER_RUNGS), start=1):
         recipe, counts = load_recipe(file), counts_of(str(file))
         fetched = getattr(recipe.corpus, "max_tokens", None) or 0
-        disk = RUNS_PER_SIZE * footprint.stored_bytes(recipe) * counts["parameters"]
+        disk: float = RUNS_PER_SIZE * footprint.stored_bytes(recipe) * counts["parameters"]
         disk += footprint.packing_bytes(recipe, fetched)
         memory, hours, download = "runs on a CPU", "", "none"
         if rung > ladder.CPU_RUNGS:

@@ -375,7 +375,7 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
         whiten=bool(settings.activation_whiten),
         clip_apart=bool(settings.activation_clip_apart),
     )
-    optimizer = schema.OptimizerSection(
+    optimizer = schema.OptimizerSection(  # type: ignore[call-arg]  # mypy does not see the registered keys
         lr=settings.lr,
         betas=(0.9, 0.999),
         eps=settings.eps,

@@ -139,7 +139,7 @@ class PretrainingModule(TrainingModule):
             ]
             self.model.pooler.requires_grad_(False)
 
-    def configure_optimizers(self) -> torch.optim.AdamW:
+    def configure_optimizers(self) -> Optimizer:
         optimizer = super().configure_optimizers()
         self._watch.note("optimiser", optimizer_settings(optimizer))
         return optimizer
