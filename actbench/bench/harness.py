@@ -21,6 +21,7 @@ from pathlib import Path
 from statistics import median, quantiles
 from tempfile import TemporaryDirectory
 from typing import Any
+from unittest.mock import patch
 
 import torch
 from torch.profiler import ProfilerActivity, profile
@@ -119,11 +120,11 @@ class SideProcess:
 
     def __init__(self, function: str, arguments: Json):
         threads = str(torch.get_num_threads())
-        os.environ.update(OMP_NUM_THREADS=threads, RAYON_NUM_THREADS=threads, HF_HUB_OFFLINE="1")
         context = get_context("spawn")
         self.pipe, other_end = context.Pipe()
         self.process = context.Process(target=serve, args=(other_end, function, arguments))
-        self.process.start()
+        with patch.dict(os.environ, OMP_NUM_THREADS=threads, RAYON_NUM_THREADS=threads, HF_HUB_OFFLINE="1"):
+            self.process.start()  # it inherits the variables, which libraries read on import
         other_end.close()
 
     def run(self, steps: float = math.inf) -> Any:
@@ -239,7 +240,6 @@ class Results:
             self.tables.setdefault(section or self.data["benchmark"], []).append(table)
 
     def to_text(self, width: int) -> str:
-        """All tables and notes for a terminal of that width."""
         tables = [table.to_text(width) for tables in self.tables.values() for table in tables]
         return "\n".join([*tables, "".join(f"- {note}\n" for note in self.notes)])
 

@@ -56,15 +56,11 @@ def time_steps(graph: Graph, results: Results) -> None:
             continue
         log.info(f"timing the steps of {comparison.activation} and {comparison.against} in {comparison.setup.model}")
         sides = [_on_one_device(plans[run.id].recipe, run) for run in runs]
-        variables = dict(os.environ)
         try:
             seconds, baseline_seconds = run_in_process(f"{__name__}:take_turns", sides=sides)
         except RunFailed as error:
             log.warning(f"no effective speed-up for {comparison.activation}, since timing its steps failed: {error}")
             continue
-        finally:  # starting a benchmark's process switches the hub off
-            os.environ.clear()
-            os.environ.update(variables)
         machine = environment()
         name = (machine["gpu"] if device == "cuda" else machine["processor"]) or device
         timed += (StepTimes(runs[0].id, runs[1].id, name, tuple(seconds), tuple(baseline_seconds)),)

@@ -1,6 +1,7 @@
 """`actbench bench`: sides take turns and do the same work, and pages keep their text."""
 
 import json
+import os
 from functools import partial
 from multiprocessing import Pipe
 from pkgutil import resolve_name
@@ -48,8 +49,6 @@ def _small(monkeypatch, tmp_path):
     """No compiler, no other processes for untimed sides, and a built-in corpus of a few words."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "cache"))
-    for name in ("OMP_NUM_THREADS", "RAYON_NUM_THREADS"):  # the harness sets them for its processes
-        monkeypatch.setenv(name, "1")
     monkeypatch.setattr(training_step, "choose", lambda _: Hardware("cpu", "fp32", compiled=False, threads=1))
     monkeypatch.setattr(torch, "compile", lambda model, **_: model)
     documents = [f"{n} small rivers flow under the old stone house. " * 20 for n in range(100)]
@@ -110,6 +109,13 @@ def test_a_peers_target_counts_only_on_the_processor_that_it_was_set_for(monkeyp
     result = peers._measure(next(peer for peer in peers.PEERS if peer.name == name), tmp_path, None, rounds=2)
     assert result["met"] is met
     assert ("✗" in peers._row(result)["times faster"]) == (met is False)
+
+
+def test_starting_a_side_leaves_this_process_online(monkeypatch):
+    monkeypatch.delenv("HF_HUB_OFFLINE")
+    before = dict(os.environ)
+    harness.SideProcess("builtins:id", {}).close()
+    assert os.environ == before
 
 
 @pytest.mark.slow
