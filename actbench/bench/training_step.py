@@ -199,7 +199,7 @@ class Stopwatch:
             ("data", step, "micro_batches"),
             ("forward", step.module, "training_step"),
             ("backward", step.fabric, "backward"),
-            *(("optimiser", step.module, name) for name in ("begin_step", "clip", "take_step")),
+            *(("optimiser", step.module, name) for name in ("begin_step", "clip_on_device", "take_step")),
         ]
         for phase, owner, name in methods:
             setattr(owner, name, self._timing(phase)(getattr(owner, name)))
