@@ -251,7 +251,6 @@ def _missed_targets(cell: Json) -> list[str]:
 
 
 def _row(cell: Json) -> dict[str, str]:
-    """The cell as text, by the table's columns."""
     row = {
         "activation": cell["name"] + (" (gated)" if cell["gated"] else ""),
         "kind": cell["kind"],

@@ -151,7 +151,6 @@ def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any
 
 
 def _train(gate: Gate, trainer: Trainer) -> list[float]:
-    """Trains, and returns the logged losses."""
     with gate.after_optimizer_steps():
         trainer.train()
     return [row["loss"] for row in trainer.state.log_history if "loss" in row]

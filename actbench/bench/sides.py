@@ -79,7 +79,6 @@ def serve(pipe: Connection, function: str, arguments: dict[str, Any]) -> None:
 
 
 def final_loss(losses: list[float]) -> float:
-    """The mean of the last quarter of the losses."""
     return fmean(losses[-max(1, len(losses) // 4) :])
 
 

@@ -112,7 +112,6 @@ def make_feed_forward(
 
 
 def make_norm(config: BertSection | GptSection) -> nn.Module:
-    """RMSNorm in LLaMA's layout, else LayerNorm."""
     kind = nn.RMSNorm if _is_llama(config) else nn.LayerNorm
     return kind(config.d_model, eps=config.norm_eps)
 

@@ -84,7 +84,6 @@ def slot_widths(model: nn.Module) -> dict[str, int]:
 
 
 def activation_parameters(model: nn.Module) -> set[nn.Parameter]:
-    """The learnable coefficients of all activations."""
     parameters: set[nn.Parameter] = set()
     for activation in activation_slots(model).values():
         parameters.update(activation.parameters())

@@ -33,7 +33,6 @@ class Dropout(nn.Module):
 
     @property
     def active(self) -> bool:
-        """Whether a call now would drop anything."""
         return self.training and self.p > 0
 
     def skip(self, n_elements: int) -> None:

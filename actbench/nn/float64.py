@@ -9,5 +9,4 @@ def to_float64_device(x: Tensor) -> Tensor:
 
 
 def to_float64(x: Tensor) -> Tensor:
-    """Converts the tensor to float64, on the CPU unless it is on CUDA."""
     return to_float64_device(x).double()

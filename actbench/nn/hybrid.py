@@ -47,7 +47,6 @@ class AttentionBlock(nn.Module):
 
 
 def hybrid_layers(config: GptSection) -> nn.ModuleList:
-    """Returns alternating convolution and attention blocks."""
     layers = nn.ModuleList()
     for _ in range(config.n_layers // 2):
         layers.extend([ConvolutionBlock(config), AttentionBlock(config)])

@@ -83,12 +83,10 @@ class _WithoutInitialization(TorchFunctionMode):
 
 
 def count_of(model: nn.Module) -> int:
-    """Returns the number of parameters in the model."""
     return sum(parameter.numel() for parameter in model.parameters())
 
 
 def _widths(model: Any) -> list[int]:
-    """The widths of the feed-forward blocks, layer by layer."""
     return [layer.feed_forward.width for layer in model.layers]
 
 

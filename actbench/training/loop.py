@@ -370,7 +370,6 @@ class Loop(ABC):
         checkpoint.save(self.writer, self.model, self.optimizer, self.world, progress, unhashed)
 
     def restore(self, state: checkpoint.State) -> None:
-        """Restores a saved state."""
         self.step = state["step"]
         self.seconds = state["seconds"]
         self.validation_due = state.get("unvalidated") is not None

@@ -207,4 +207,4 @@ def _has_kernel(x: Tensor, weight: Tensor) -> bool:
     """Whether torch's grouped matmul applies: in bf16 on a GPU, where a loop would launch one kernel per expert."""
     aligned = all(size * x.element_size() % ALIGNMENT == 0 for size in weight.shape[1:])
     is_supported = x.is_cuda and torch.cuda.get_device_capability(x.device) >= MIN_CAPABILITY
-    return is_supported and x.dtype == torch.bfloat16 and aligned and hasattr(F, "grouped_mm")
+    return is_supported and x.dtype == torch.bfloat16 and aligned

@@ -40,7 +40,6 @@ class LocalOptions(Section):
 
 
 def open_launcher(runs: Path, folder: Path, given: Source) -> LocalLauncher:
-    """Opens the local launcher, which has no requirements."""
     options = validate(given, LocalOptions)
     return LocalLauncher(runs, folder, options.jobs, options.quiet)
 
@@ -59,12 +58,10 @@ class Job:
 
     @property
     def model(self) -> str | None:
-        """The name of the job's recipe."""
         return self.recipe.name if self.recipe else None
 
     @cached_property
     def activations(self) -> frozenset[str]:
-        """The names of the user's activations that the job executes."""
         return users_activations(self.recipe) if self.recipe else frozenset()
 
 

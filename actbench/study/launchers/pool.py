@@ -55,7 +55,6 @@ class Worker:
         self.process = SPAWN.Process(target=run_module, args=arguments)
 
     def may_run(self, activations: frozenset[str]) -> bool:
-        """Whether the worker may take a task with these `users_activations`."""
         return not self.activations or activations in self.activations
 
     def start(self) -> None:
@@ -65,7 +64,6 @@ class Worker:
             self._other_end.close()
 
     def send(self, item: WorkItem) -> None:
-        """Sends a task to the process."""
         self.n_tasks += 1
         with suppress(ConnectionError):  # the process has died, which `result` reports
             self._connection.send(item)

@@ -66,7 +66,6 @@ def leaves_no_state(task: Task, recipe: Recipe) -> bool:
 
 
 def users_activations(recipe: Recipe) -> frozenset[str]:
-    """Returns the names of the recipe's activations that are defined in a user's files."""
     return frozenset(spec.name for spec in placement(recipe.model).values() if source_file(spec.name))
 
 

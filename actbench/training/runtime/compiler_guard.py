@@ -114,7 +114,6 @@ class CompilerGuard:
         self._forget_passes(n_losses)
 
     def _forget_passes(self, n_losses: int) -> None:
-        """Clears the gradients, and drops all but the first `n_losses` losses."""
         if self.hardware.strategy == "ddp":  # DDP's wrapper would wait for missing gradients, or regroup its buckets
             del self.wrapped
             gc.collect()

@@ -91,7 +91,6 @@ class Hardware:
         return replace(self, precision=earlier["precision"])
 
     def autocast(self) -> torch.autocast:
-        """Returns the autocast context for this precision."""
         return torch.autocast(self.device, torch.bfloat16, enabled=self.precision == "bf16")
 
     @contextmanager

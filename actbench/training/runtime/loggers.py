@@ -177,7 +177,6 @@ def log_row(loggers: Iterable[Logger], row: Mapping[str, Any]) -> None:
 
 
 def enabled_loggers(section: LoggingSection) -> list[str]:
-    """The names of the loggers that a recipe enables."""
     return [name for name in LOGGERS if getattr(section, name)]
 
 

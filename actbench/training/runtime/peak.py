@@ -25,7 +25,6 @@ class Peak:
         return {"tflops": self.flops / 1e12, "measured_at": self.size}
 
     def sentence(self) -> str:
-        """The peak and its source."""
         rate = f"{self.flops / 1e12:.4g} TFLOP/s"
         if self.size is None:
             return f"{rate}, as stated"

@@ -30,7 +30,6 @@ class Prefetcher:
         return batches.result()
 
     def close(self) -> None:
-        """Ends the thread."""
         self._thread.shutdown(cancel_futures=True)
 
 
@@ -42,13 +41,11 @@ class BlockPrefetcher:
         self._built: dict[int, list[Batch]] = {}
 
     def get(self, step: int) -> list[Batch]:
-        """The micro-batches of a step."""
         if step not in self._built:
             self._built = {later: self._build(later) for later in range(step, step + STEPS_IN_A_BLOCK)}
         return self._built[step]
 
     def close(self) -> None:
-        """Drops the batches that were built ahead."""
         self._built = {}
 
 
