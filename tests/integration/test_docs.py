@@ -24,7 +24,7 @@ from actbench.config import Recipe, load_recipe
 from actbench.config.reading.resolve import read_chain
 from actbench.study import load_study
 from support import nli_files, request_files, squad_files, trainer_logs
-from support.commands import COMMAND
+from support.commands import COMMAND, checked, main_here
 from support.paths import ROOT
 from support.pretraining import train
 from support.tiny import write_recipe
@@ -68,6 +68,9 @@ def commands(page):
     return [line for line in lines if line and not line.startswith(("#", "make", "source", "pip"))]
 
 
+# Most commands take less time than importing torch, so they run in the test's process. The exceptions are commands that
+# start workers, the README, and pages whose code registers activations.
+OWN_PROCESS = {"study", "try", "bench", "data", "README.md", "docs/your-own-activation.md"}
 TESTED_APART = ("studies", "install", "tutorial", "try")
 RUN = [str(page.relative_to(ROOT)) for page in PAGES if commands(page) and page.stem not in TESTED_APART]
 
@@ -161,9 +164,13 @@ def test_commands_work_as_they_stand(actbench, trained, tiny_recipe, tmp_path, p
         actbench(*cheaply("actbench finetune probes --from bert-nano-local-raf-s0 --train-size 20", tmp_path), check=0)
     write_readers_files(tmp_path)
     for command in commands(page):
-        # Compiling its eight models takes many minutes. test_activations.py tests the compiled kernels.
-        uncompiled = {"TORCHDYNAMO_DISABLE": "1"} if "--in-model" in command else {}
-        actbench(*cheaply(command, tmp_path), timeout=900, check=0, **uncompiled)
+        words = cheaply(command, tmp_path)
+        if OWN_PROCESS.isdisjoint((page, words[0])):
+            checked(main_here(words, tmp_path), 0)
+            continue
+        # Compiling their models takes many minutes. test_activations.py tests the compiled kernels.
+        uncompiled = {"TORCHDYNAMO_DISABLE": "1"} if "--in-model" in words or "peers" in words else {}
+        actbench(*words, timeout=900, check=0, **uncompiled)
 
 
 @pytest.mark.slow
