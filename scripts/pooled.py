@@ -264,7 +264,7 @@ def evidence_json() -> str:
 
 
 def draw() -> None:
-    plot_evidence(evidence(), [], RESULTS.parents[1] / "images" / "evidence.svg")
+    plot_evidence(evidence(), RESULTS.parents[1] / "images" / "evidence.svg")
 
 
 def _by_rule() -> str:

@@ -5,6 +5,6 @@
         -> compare.compare: pairs them by seed, tests them, and applies Holm's correction
         -> rows.Comparison: the difference, with a verdict (verdicts.py) or the reason for none (reasons.py)
 
-For run folders, start reading at `results.compare_runs`, which chooses what to compare. claims.py, sizes.py,
-exchange.py and gain_retention.py answer further questions from the comparisons.
+For run folders, start reading at `results.compare_runs`, which chooses what to compare. claims.py, sizes.py
+and exchange.py answer further questions from the comparisons.
 """

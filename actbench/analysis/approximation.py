@@ -22,7 +22,6 @@ from torch.func import functional_call, grad, vmap
 
 from actbench.activations import code_hash, create, get
 from actbench.activations.notation import name_and_options
-from actbench.analysis.estimates import Estimate, paired
 from actbench.config.approximation import ApproximationSection
 from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
@@ -166,16 +165,6 @@ def slopes(fits: Sequence[Fit]) -> dict[str, float]:
         if len({x for x, _ in points}) > 1:
             by_seed[seed] = linear_regression(*zip(*points, strict=True)).slope
     return by_seed
-
-
-def mean_slope(by_seed: dict[str, float]) -> Estimate | None:
-    """Returns the mean of the per-seed `slopes`, with its standard error; None if no seed has a slope."""
-    return paired(list(by_seed.values())) if by_seed else None
-
-
-def piecewise_bound(pieces: int) -> float:
-    """Returns the maximum error of the best piecewise linear fit to x^2 on [-1, 1] with `pieces` segments."""
-    return 1 / (2 * pieces**2)  # on a segment of length h = 2 / pieces, the best line is off by h^2 / 8
 
 
 def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, FitIdentity]:

@@ -71,21 +71,10 @@ def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
     return Estimate(mean, error, degrees)
 
 
-def holm(p_values: Sequence[float | None]) -> list[float | None]:
-    """Adjusts the p-values of tests that are reported together by Holm's method (1979); None marks a missing test.
-
-    Rejecting at an adjusted p of 5% or less keeps the family-wise error rate at or below 5%.
-    """
-    tested = sorted((p, index) for index, p in enumerate(p_values) if p is not None)
-    adjusted: list[float | None] = [None] * len(p_values)
-    highest = 0.0
-    for rank, (p, index) in enumerate(tested):
-        adjusted[index] = highest = max(highest, min(1.0, (len(tested) - rank) * p))
-    return adjusted
-
-
-def holm_corrected(family: Sequence[Estimate]) -> list[tuple[float | None, Interval | None]]:
+def holm_corrected(family: Sequence[Estimate]) -> list[tuple[float, Interval | None]]:
     """Returns each estimate's Holm-adjusted p-value, and the confidence interval that is consistent with it.
+
+    Rejecting at an adjusted p of 5% or less keeps the family-wise error rate at or below 5% (Holm 1979).
 
     Holm's method tests the smallest of m p-values at 5% / m, the next at 5% / (m - 1), and so on, until a test fails to
     reject. Each interval uses the significance level at which its difference was tested. The differences after the
@@ -93,14 +82,12 @@ def holm_corrected(family: Sequence[Estimate]) -> list[tuple[float | None, Inter
     is at most 5%. These are not simultaneous intervals: if many differences are real, their joint coverage is below
     95%.
     """
-    p_values = [estimate.p_value for estimate in family]
-    adjusted = holm(p_values)
-    not_rejected = sum(p > 1 - CONFIDENCE for p in adjusted if p is not None)
-    intervals = []
-    for estimate, own_p in zip(family, p_values, strict=True):
-        remaining = sum(p >= (own_p or 0) for p in p_values if p is not None)
-        intervals.append(estimate.interval(tests=max(remaining, not_rejected)))
-    return list(zip(adjusted, intervals, strict=True))
+    p_values = [1.0 if estimate.p_value is None else estimate.p_value for estimate in family]
+    n_remaining = {p: sum(other >= p for other in p_values) for p in p_values}  # the tests left at each step
+    adjusted = [min(1.0, max(n * smaller for smaller, n in n_remaining.items() if smaller <= p)) for p in p_values]
+    not_rejected = sum(p > 1 - CONFIDENCE for p in adjusted)
+    tests = [max(n_remaining[p], not_rejected) for p in p_values]
+    return list(zip(adjusted, map(Estimate.interval, family, tests, strict=True), strict=True))
 
 
 def weighted_sum(terms: Sequence[tuple[float, Estimate]]) -> Estimate:

@@ -3,13 +3,12 @@
 S seeds, L layers, P points at which each function is evaluated.
 """
 
-import math
-from collections.abc import Iterable, Iterator
-from itertools import permutations, product
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
+from scipy import stats
 
 from actbench.analysis.curves import Array, slot_curves
 from actbench.analysis.estimates import CONFIDENCE
@@ -21,7 +20,6 @@ from actbench.store import Run
 POINTS = np.flatnonzero(IN_RANGE)[::10]  # indices into X, for x = -3.0, -2.9, ..., 3.0
 RESAMPLES = 9_999  # if there are more permutations than this, the test samples this many
 RANDOM_SEED = 0  # fixed, so that the same runs give the same numbers
-ROUNDING = 1e-12  # variance fractions that differ by less count as ties
 
 
 class LayerEffect(NamedTuple):
@@ -61,23 +59,14 @@ def layer_effect(curves: Array) -> LayerEffect:
     variance = np.mean(deviations**2)
     if variance < FLAT**2:  # all curves have the same shape, as with frozen coefficients
         return LayerEffect(0.0, 1.0, S)
-    shares = []
-    for order in _orders(S, L):
-        layer_means = deviations[np.arange(S)[:, None], order].mean(0)  # (L, P)
-        shares.append(float(np.mean(layer_means**2) / variance))
-    return LayerEffect(shares[0], float(np.mean(np.array(shares) >= shares[0] - ROUNDING)), S)
 
+    def share(*layers: NDArray[np.int64]) -> float:
+        """Each argument has one layer's curve for every seed, as indices into the S × L curves."""
+        layer_means = deviations.reshape(S * L, -1)[np.array(layers)].mean(1)  # (L, P)
+        return float(np.mean(layer_means**2) / variance)
 
-def _orders(n_seeds: int, n_layers: int) -> Iterator[NDArray[np.int64]]:
-    """Yields the true order of the layers, (S, L), then all permutations, or a random sample if there are too many."""
-    in_order = tuple(range(n_layers))
-    # Applying one permutation to all seeds changes nothing, so the first seed can keep its order.
-    if n_seeds > 1 and math.factorial(n_layers) ** (n_seeds - 1) <= RESAMPLES:
-        for others in product(permutations(in_order), repeat=n_seeds - 1):
-            yield np.array([in_order, *others])
-        return
-    true_order = np.array([in_order] * n_seeds)
-    yield true_order
-    generator = np.random.default_rng(RANDOM_SEED)
-    for _ in range(RESAMPLES):
-        yield generator.permuted(true_order, axis=1)
+    layers = np.arange(S * L).reshape(S, L).T
+    test = stats.permutation_test(
+        layers, share, permutation_type="samples", n_resamples=RESAMPLES, alternative="greater", rng=RANDOM_SEED
+    )
+    return LayerEffect(float(test.statistic), float(test.pvalue), S)

@@ -14,7 +14,6 @@ from scipy.special import expit, ndtr
 
 from actbench.activations import Activation, create
 from actbench.activations.functions.coefficients import Entry, matching, read
-from actbench.analysis.cohorts import seed_key
 from actbench.analysis.curves import Array, SlotCurve, X, slot_curves
 from actbench.analysis.labels import labels
 from actbench.config.finetuning import COEFFICIENT_SETTINGS
@@ -45,12 +44,13 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
 
     Raises BadInput for a run that recorded no activations.
     """
-    tasks = [_finetuned_task(run) for run in runs]
+    tasks = [str(run.task) if run.kind == "finetune" else "" for run in runs]
     has_one_activation = len(set(labels(runs, COEFFICIENT_SETTINGS))) == 1
     by_task = has_one_activation and len(set(tasks)) > 1 and all(tasks)
     kinds = tasks if by_task else labels(runs)
+    names = [kind if task in ("", kind) else f"{kind}, {task}" for kind, task in zip(kinds, tasks, strict=True)]
     models = []
-    for run, kind, label in zip(runs, kinds, _unique_labels(runs, kinds, by_task=by_task), strict=True):
+    for run, kind, label in zip(runs, kinds, _unique_labels(runs, names), strict=True):
         slots = {curve.slot: curve for curve in slot_curves(run)}
         if has_custom_block(run.recipe.model) and not any(slot.startswith(LAYER) for slot in slots):
             raise BadInput(Problem("a custom feed-forward block has no curve to draw", run.id))
@@ -62,31 +62,12 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
     return models
 
 
-def _finetuned_task(run: Run) -> str:
-    return run.info["task"]["name"] if run.kind == "finetune" else ""
-
-
-def _unique_labels(runs: Sequence[Run], kinds: Sequence[str], *, by_task: bool) -> list[str]:
-    """Labels each run by its kind, adding its task and seeds where they differ between runs.
-
-    Runs that would still share a label are labelled by kind and ID instead.
-    """
-    seeds_differ = len({seed_key(run) for run in runs}) > 1
-    names = []
-    for run, kind in zip(runs, kinds, strict=True):
-        parts, task = [kind], _finetuned_task(run)
-        if not by_task and task and (len(runs) == 1 or len({_finetuned_task(run) for run in runs}) > 1):
-            parts.append(task)
-        if seeds_differ:
-            parts.append(f"seeds {run.seed}/{run.info['finetune_seed']}" if task else f"seed {run.seed}")
-        names.append(", ".join(parts))
-    ids = [run.id.removeprefix(f"{run.info.get('parent', '')}-") for run in runs]
-    if len(set(ids)) < len(ids):
-        ids = [run.id for run in runs]
-    unique = []
-    for name, kind, short_id in zip(names, kinds, ids, strict=True):
-        unique.append(name if names.count(name) == 1 else f"{kind}, {short_id}")
-    return unique
+def _unique_labels(runs: Sequence[Run], names: list[str]) -> list[str]:
+    """Returns the runs' names if they are distinct. Otherwise it adds their seeds or, if need be, their IDs."""
+    seeds = [f"seeds {run.seed}/{run.info['finetune_seed']}" if run.task else f"seed {run.seed}" for run in runs]
+    with_seeds = [f"{name}, {of_run}" for name, of_run in zip(names, seeds, strict=True)]
+    with_ids = [f"{name}, {run.id}" for name, run in zip(names, runs, strict=True)]
+    return next((each for each in (names, with_seeds) if len(set(each)) == len(runs)), with_ids)
 
 
 def curves_of_files(references: Sequence[str], pretrained: str | None = None) -> list[ModelCurves]:
@@ -154,17 +135,12 @@ def chosen_slots(models: Sequence[ModelCurves], names: Sequence[str] | None = No
 
 def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
     """Returns notes on activations that depend on the whole hidden vector, saying which inputs their curves assume."""
-    drawn = [curve for model in models for curve in model.slots.values() if curve.whole_row]
     notes = []
-    for sampled, rows in (
-        (True, "the mean norms of each layer's inputs on one batch"),
-        (False, "the norms of standard normal inputs, since no inputs were recorded"),
-    ):
-        names = sorted({short_name(curve.activation) for curve in drawn if (curve.inputs is not None) == sampled})
-        if names:
-            subject = " and ".join(names)
-            notes.append(f"{subject}: each output depends on the whole hidden vector; the curve uses {rows}.")
-    return notes
+    for curve in (curve for model in models for curve in model.slots.values() if curve.whole_row):
+        subject = f"{short_name(curve.activation)}: each output depends on the whole hidden vector"
+        rows = "standard normal inputs" if curve.inputs is None else "each layer's inputs on one batch"
+        notes.append(f"{subject}; the curve uses the mean norms of {rows}.")
+    return list(dict.fromkeys(notes))
 
 
 def distance(a: Array, b: Array) -> float:
@@ -188,7 +164,7 @@ class Shape(TypedDict):
     lowest: float
     lowest_at: float  # the first x at which the minimum is reached
     nearest: str  # the name of the closest of REFERENCES
-    distance: dict[str, Distance]  # from each of REFERENCES
+    distance: dict[str, Distance]
 
 
 def shape(curve: Array) -> Shape:

@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Annotated, Literal, NamedTuple
+from itertools import pairwise
+from typing import Annotated, Literal
 
 from pydantic import AwareDatetime, BeforeValidator, Field
 
@@ -127,7 +128,7 @@ class Statement(Section):
         pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
         baselines = (self.baseline, self.baselines)
         return {
-            "claim": self.all_claims or None,
+            "claims": self.all_claims or None,
             "comparisons": pairs or None,
             "baseline": baselines,
             "controls": self.controls or None,
@@ -169,46 +170,15 @@ class StudyPlan:
     planned_runs: tuple[PlannedRuns, ...] = ()
 
 
-class Change(NamedTuple):
-    """The parts that were stated, changed or withdrawn since the previous statement."""
-
-    verb: str
-    parts: list[str]
-    statement: Statement
-    kept: frozenset[Claim]  # the claims that are in both statements and cover the same tasks in each
-
-
-def changes(statements: Sequence[Statement]) -> Iterator[Change]:
-    """Yields all changes between consecutive statements, oldest first.
-
-    The claims and comparisons of the first statement are reported as "stated".
-    """
-    if not statements:
-        return
-    previous = statements[0].model_copy(update={"claim": None, "claims": (), "comparisons": ()})
+def late_changes(statements: Sequence[Statement]) -> Iterator[tuple[int, list[str]]]:
+    """For each statement that followed a finished run, yields the number of such runs, and the parts that changed."""
+    before: dict[str, object] = {}
     for statement in statements:
-        before = previous.parts()
-        in_both = previous.all_claims & statement.all_claims
-        kept = frozenset(claim for claim in in_both if _has_same_tasks(claim, previous, statement))
-        parts_by_verb: dict[str, list[str]] = {}
-        for part, value in statement.parts().items():
-            if value != before[part] or (part == "claim" and kept != in_both):
-                parts_by_verb.setdefault(_verb(before[part], value), []).append(part)
-        for verb, parts in parts_by_verb.items():
-            yield Change(verb, parts, statement, kept)
-        previous = statement
-
-
-def _has_same_tasks(claim: Claim, before: Statement, after: Statement) -> bool:
-    """Whether the claim covers the same tasks in both statements. True if `before` recorded no tasks."""
-    recorded = before.tasks_of(claim)
-    return not recorded or recorded == after.tasks_of(claim)
-
-
-def _verb(before: object, after: object) -> str:
-    if before is None:
-        return "stated"
-    return "withdrawn" if after is None else "changed"
+        parts = statement.parts()
+        changed = [part for part, value in parts.items() if value != before.get(part)]
+        if statement.finished and changed:
+            yield statement.finished, changed
+        before = parts
 
 
 def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime | None:
@@ -217,11 +187,13 @@ def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime 
     Returns None if a run had already finished by then, or if no statement was recorded. Changes to the study's other
     claims are ignored.
     """
-    time = None
-    for change in changes(statements):
-        concerns_claim = "claim" in change.parts and claim.spelled_out() not in change.kept
-        if concerns_claim or "baseline" in change.parts or "controls" in change.parts:
-            if change.statement.finished:
-                return None
-            time = change.statement.time
-    return time
+    changes = list(statements[:1])
+    changes += [after for before, after in pairwise(statements) if not _is_kept(claim, before, after)]
+    return changes[-1].time if changes and not any(change.finished for change in changes) else None
+
+
+def _is_kept(claim: Claim, before: Statement, after: Statement) -> bool:
+    """Whether both statements have the claim, and test it in the same way. Older statements recorded no tasks."""
+    has_same_tasks = before.tasks_of(claim) in (set(), after.tasks_of(claim))
+    has_same_sides = all(before.parts()[part] == after.parts()[part] for part in ("baseline", "controls"))
+    return claim.spelled_out() in before.all_claims & after.all_claims and has_same_tasks and has_same_sides

@@ -285,7 +285,8 @@ def _controls(results: Results) -> dict[Setup, list[Comparison]]:
 
     def measurement(setup: Setup) -> Hashable:
         heading = setup.suite and setup.suite.heading
-        return setup.metric, setup.task, setup.tasks, setup.kind, heading, results.first_run(setup).info["data"]["hash"]
+        data = None if setup.tasks else results.first_run(setup).info["data"]["hash"]  # means are matched task by task
+        return setup.metric, setup.task, setup.kind, heading, data
 
     controls = {}
     for alike in grouped(results.sides, measurement).values():
@@ -326,8 +327,16 @@ def _against_control(setup: Setup, control: Setup | None, name: str, results: Re
     label = results.find(results.baseline_name(setup), control) if control else None
     observations = list(results.sides[setup].get(against, ()))
     if control and label:
-        observations += [replace(each, setup=setup, activation=name) for each in results.sides[control][label]]
+        # The control may have more tasks than the model, as when one has failed for every activation.
+        measured = {_data_of(each) for each in observations}
+        for each in results.sides[control][label]:
+            if each.status != "finished" or _data_of(each) in measured:
+                observations.append(replace(each, setup=setup, activation=name))
     # A control is meant to differ from its model in how it was trained.
     observations = [replace(each, parameters=None, conditions={}) for each in observations]
     (comparison,) = compare(observations, [Comparison(setup, name, against, role="control")], results.plan.margin)
     return comparison
+
+
+def _data_of(observation: Observation) -> tuple[str, str]:
+    return observation.task, run_of([observation]).info["data"]["hash"]

@@ -5,7 +5,6 @@ A cohort is a group of runs that differ only in activation and seeds (cohorts.py
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from statistics import fmean
-from typing import NamedTuple
 
 from actbench.analysis.cohorts import Cohort, grouped, run_setup
 from actbench.analysis.rows import Suite, seed_means
@@ -28,25 +27,6 @@ TITLES = {
     "squad": "SQuAD",
     "squad_v2": "SQuAD 2.0",
 }
-
-
-class SuiteKey(NamedTuple):
-    """What the tasks of one table share, besides their model."""
-
-    kind: str
-    train_size: int | str | None
-    item_limit: int | None  # see `_item_limit`
-    settings: tuple[tuple[str, str], ...] = ()  # see `_by_settings`
-
-    @property
-    def heading(self) -> str:
-        """The table's heading, as in "GLUE with 100 examples, epochs 3"."""
-        heading = TITLES[self.kind]
-        if self.train_size is not None:
-            heading += f" with {self.train_size} examples"
-        if self.item_limit is not None:
-            heading += f", only {self.item_limit:,} items"
-        return heading + "".join(f", {key} {value}" for key, value in self.settings)
 
 
 class FinetuneResult(Summary):
@@ -87,17 +67,21 @@ def how_counted(sets: Mapping[str, Collection[str]]) -> str:
 def suites(cohorts: Iterable[Cohort]) -> Iterator[tuple[Suite, list[Cohort]]]:
     """Yields each suite with its cohorts, one per task. The cohorts must hold only runs that have a result."""
     measured = [cohort for cohort in cohorts if cohort.task or cohort.text not in (None, HELD_OUT)]
-    groups = grouped(measured, lambda cohort: SuiteKey(_kind(cohort), cohort.train_size, _item_limit(cohort, measured)))
-    for key in sorted(groups, key=lambda key: key.heading):
-        for settings, alike in _by_settings(groups[key]).items():
-            heading = key._replace(settings=settings).heading
+    groups = grouped(measured, lambda cohort: (_kind(cohort), cohort.train_size))
+    for kind, train_size in sorted(groups, key=lambda key: _heading(*key)):
+        for settings, alike in _by_settings(groups[kind, train_size]).items():
+            heading = _heading(kind, train_size) + "".join(f", {key} {value}" for key, value in settings)
             for of_model in grouped(alike, lambda cohort: cohort.model_hash).values():
                 for parts in _each_task_once(of_model):
                     model, names = parts[0].model, {part.name for part in parts}
                     name = names.pop() if len(names) == 1 else model
-                    if key.kind == GLUE:
+                    if kind == GLUE:
                         parts.sort(key=lambda part: GLUE_TASKS.index(str(part.task)))
-                    yield Suite(model, name, key.kind, key.train_size, heading), parts
+                    yield Suite(model, name, kind, train_size, heading), parts
+
+
+def _heading(kind: str, train_size: int | str | None) -> str:
+    return TITLES[kind] if train_size is None else f"{TITLES[kind]} with {train_size} examples"
 
 
 def _kind(cohort: Cohort) -> str:
@@ -112,24 +96,6 @@ def _kind(cohort: Cohort) -> str:
     if cohort.task in SQUAD_TASKS:
         return str(cohort.task)
     return GLUE if cohort.task in GLUE_TASKS else OWN
-
-
-def _item_limit(cohort: Cohort, cohorts: Sequence[Cohort]) -> int | None:
-    """Returns the --limit that truncated a zero-shot task, if that limit has been superseded; otherwise None.
-
-    A limit is superseded if, on any task, the model was evaluated both with that many items and with more. Such results
-    go into a separate suite.
-    """
-    if cohort.measure != "zero-shot":
-        return None
-    of_model = [other for other in cohorts if (other.measure, other.model_hash) == (cohort.measure, cohort.model_hash)]
-    superseded_limits = set()
-    for of_task in grouped(of_model, lambda other: other.task).values():
-        sizes = {other.runs[0].summary["items"] for other in of_task}
-        superseded_limits |= sizes - {max(sizes)}
-    run = cohort.runs[0]
-    is_superseded = run.summary["items"] in superseded_limits and run.info["data"].get("subset")
-    return run.summary["items"] if is_superseded else None
 
 
 def _by_settings(cohorts: Sequence[Cohort]) -> dict[tuple[tuple[str, str], ...], list[Cohort]]:
@@ -149,8 +115,8 @@ def _settings(cohort: Cohort) -> dict[str, object]:
     variant = cohort.variants[0]
     chosen = [key for choice in variant.choices.values() for key in choice.chosen.values]
     shared = run_setup(variant.first, chosen)
-    data = "subset" if variant.first.info["data"].get("subset") else "whole"
-    return {**shared["finetune"], **shared["hardware"], "data": data}
+    items = variant.first.summary.get("items", "subset") if variant.first.info["data"].get("subset") else "all"
+    return {**shared["finetune"], **shared["hardware"], "items": items}
 
 
 def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:

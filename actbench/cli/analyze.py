@@ -66,7 +66,7 @@ def rank(options: AnalysisOptions) -> None:
 
     Reports three measures: effective rank, stable rank, and the share of singular values above 1% of the largest. For
     runs trained with logging.ranks, it also plots the ranks over training, in a file whose name ends in -training.
-    --table then writes a second table with that suffix.
+    --json has their values.
 
     Example: actbench analyze rank bert-nano-local-gelu-s0 bert-nano-local-raf-s0 -o rank.svg
     """
@@ -90,9 +90,8 @@ def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences:
 def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
     """Measure active neurons, max activation, dead neurons and gradient norms in each layer.
 
-    It writes two more figures. With -o activity.svg, activity-units.svg shows active neurons and max activation, and
-    activity-histograms.svg shows the inputs and outputs of each activation.
-    To analyse a published model, give hf:MODEL and --corpus.
+    A second figure, with the suffix -units, shows active neurons and max activation. To analyse a published model, give
+    hf:MODEL and --corpus.
 
     Example: actbench analyze activity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o activity.svg
     """
@@ -142,14 +141,14 @@ def approximation(
     """Fit smooth functions with small networks, and estimate how each activation's error scales with network size.
 
     Networks have one hidden layer and equal parameter counts across activations. Fits are stored and reused.
-    --table fits.csv writes the slopes to fits.csv, and the errors at each size to fits-errors.csv.
+    --json and --table fits.csv also give the errors at each size.
 
     Example: actbench analyze approximation --targets square --activations relu,poly_relu --sizes 16,32,64 --seeds 0-4
     """
     from actbench.activations.notation import split_activations
     from actbench.analysis.approximation import check_request, fit_once
     from actbench.config.approximation import MAX_PARAMETERS, ApproximationSection
-    from actbench.report.approximation import approximation_tables, plot_approximation
+    from actbench.report.approximation import approximation_table, plot_approximation
     from actbench.report.figures.drawing import figure_format
 
     def words(text: str) -> tuple[str, ...]:
@@ -168,10 +167,9 @@ def approximation(
     check_request(request)
     fits = [fit_once(*combination, request.seeds, runs) for combination in request.combinations]
     plot_approximation(fits, output)
-    slopes, errors = approximation_tables(fits)
+    slopes = approximation_table(fits)
     write_table(slopes, table)
-    write_table(errors, table and beside(table, "errors"))
-    print_tables([slopes, errors], [output], as_json)
+    print_tables([slopes], [output], as_json)
 
 
 def _analyze(
@@ -212,7 +210,6 @@ def _analyze(
         if history:
             figures.append(beside(output, "training"))
             inspection.plot_rank_history(history, analysed, figures[-1])
-            write_table(inspection.rank_history_table(history), options.table and beside(options.table, "training"))
     if analysis == "activity":
         for run in filter(has_untrained_head, analysed):
             log.info(f"{run.id} has no masked-LM head, so nothing that needs its loss is measured")

@@ -27,10 +27,8 @@ from actbench.report.tables.layout import bullets, wrapped
 if TYPE_CHECKING:
     from actbench.analysis.results import Results
     from actbench.analysis.rows import Comparison
-    from actbench.analysis.two_runs import NumberPair
+    from actbench.analysis.two_runs import Differing
     from actbench.store import Run
-
-MAX_STEPS = 10  # maximum number of validation losses printed when comparing two runs
 
 
 def compare(
@@ -67,13 +65,9 @@ def compare(
             continue
         print()
         print_rows([title, "A", "B"], [[row["key"], _cell(row["a"]), _cell(row["b"])] for row in rows])
-    losses = facts["validation"]
-    if len(losses) > MAX_STEPS:  # evenly spread, the last one included
-        losses = [losses[round((i + 1) * len(losses) / MAX_STEPS) - 1] for i in range(MAX_STEPS)]
-    for title, numbers in {"result": facts["results"], "validation loss at step": losses}.items():
-        if numbers:
-            print()
-            print_rows([title, "A", "B", "B − A"], map(_difference, numbers))
+    if facts["results"]:
+        print()
+        print_rows(["result", "A", "B", "B − A"], map(_difference, facts["results"]))
 
 
 def _comparisons(a: Run, b: Run) -> list[Comparison]:
@@ -95,7 +89,7 @@ def _cell(value: object) -> str:
     return "-" if value is None else as_text(value)
 
 
-def _difference(row: NumberPair) -> list[str]:
+def _difference(row: Differing) -> list[str]:
     a, b, difference = (readable(row["key"], value) for value in (row["a"], row["b"], abs(row["difference"])))
     return [row["key"], a, b, f"{'−' if row['difference'] < 0 else '+'}{difference}"]
 

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypedDict
+from typing import Any
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.labels import activation_label
@@ -26,17 +26,9 @@ def _shown_verdict(row: Mapping[str, Any]) -> str | None:
 VERDICT = text("verdict", _shown_verdict)
 
 
-class VerdictFacts(TypedDict):
-    """The keys that the column VERDICT shows. `reason` says why there is no verdict, or is empty."""
-
-    verdict: str
-    below_margin: bool
-    reason: str
-
-
-def verdict_facts(comparison: Comparison) -> VerdictFacts:
-    """Returns the comparison's verdict as JSON data."""
-    return VerdictFacts(verdict=comparison.verdict, below_margin=comparison.is_below_margin, reason=comparison.reason)
+def verdict_facts(comparison: Comparison) -> dict[str, object]:
+    """Returns the keys that the column VERDICT shows. `reason` says why there is no verdict, or is empty."""
+    return {"verdict": comparison.verdict, "below_margin": comparison.is_below_margin, "reason": comparison.reason}
 
 
 def difference_facts(comparison: Comparison) -> dict[str, object]:

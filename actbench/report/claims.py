@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from actbench.analysis.claims import Judgement, judge, overall_verdict
-from actbench.analysis.plan import Change, Claim, Statement, changes, preregistered_at
+from actbench.analysis.plan import Claim, preregistered_at
 from actbench.analysis.reasons import detects
 from actbench.analysis.results import Results
 from actbench.analysis.verdicts import ClaimVerdict, in_words
 from actbench.report.answers import place, sentence
-from actbench.report.numbers import difference_cell, digits_for, fixed, join, p_value, plural, value_range
+from actbench.report.numbers import difference_cell, digits_for, fixed, p_value, plural, value_range
 from actbench.report.quantities import WORDINGS
 from actbench.report.tables.table import Table, number, text
 
@@ -74,24 +74,8 @@ def claims_table(claims: Sequence[JudgedClaim]) -> Table:
             notes.append(f"Claim {position}: {NOT_PREREGISTERED}" if len(claims) > 1 else NOT_PREREGISTERED)
     columns = [text("claim"), number("measured (95% CI)", "ours"), text("verdict")]
     if any(each.claim.paper for each in claims):
-        columns.insert(1, number("paper reports", "paper"))
+        columns.insert(1, text("paper reports", "paper"))
     return Table.of("claims", "Claims", columns, rows, dict.fromkeys(notes))
-
-
-def late_changes(statements: Sequence[Statement]) -> list[str]:
-    """Returns a sentence for each change to the study that was made after some of its runs had finished."""
-    return list(dict.fromkeys(_late(change) for change in changes(statements) if change.statement.finished))
-
-
-def _late(change: Change) -> str:
-    parts = change.parts
-    if change.kept or len(change.statement.all_claims) > 1:
-        parts = ["claims" if part == "claim" else part for part in parts]
-    subject = join(f"the {part}" for part in parts).capitalize()
-    be = "was" if parts in (["claim"], ["baseline"]) else "were"
-    finished = change.statement.finished
-    runs = f"{finished} of the study's runs {'was' if finished == 1 else 'were'} finished"
-    return f"{subject} {be} {change.verb} after {runs}."
 
 
 def _in_words(judgement: Judgement) -> str:

@@ -1,6 +1,5 @@
 """Reads an activation's formula, initial values and learning-rate multiplier, without executing a user's code."""
 
-import ast
 from collections.abc import Mapping
 from contextlib import suppress
 from inspect import signature
@@ -57,23 +56,3 @@ def _rational_formula(options: Mapping[str, Any]) -> str:
     settings = {**defaults, **options}
     m, n = settings["degrees"]
     return (FORMULA % DENOMINATORS[settings["version"]]).replace("^{m}", f"^{{{m}}}").replace("^{n}", f"^{{{n}}}")
-
-
-def returned_expression(run: Run) -> str:
-    """Returns the code of a user's activation, as in "x * F.gelu(x)", if its body is a single `return`; else ""."""
-    file, _, name = run.recipe.model.activation.name.rpartition(":")
-    if not file:
-        return ""
-    try:
-        module = ast.parse(run.file(file).read_bytes())
-    except BadInput, OSError, SyntaxError:
-        return ""
-    definitions = [node for node in module.body if getattr(node, "name", "") == name]
-    if definitions and isinstance(definitions[-1], ast.ClassDef):
-        definitions = [node for node in definitions[-1].body if getattr(node, "name", "") in ("forward", "compute")]
-    if not definitions or not isinstance(function := definitions[-1], ast.FunctionDef):
-        return ""
-    match function.body[1:] if ast.get_docstring(function) else function.body:
-        case [ast.Return(value=ast.expr() as value)]:
-            return ast.unparse(value)
-    return ""

@@ -3,9 +3,7 @@
 from dataclasses import replace
 
 from actbench.analysis.cohorts import size_with_gelu
-from actbench.analysis.gain_retention import retentions
 from actbench.analysis.results import Results
-from actbench.analysis.rows import Comparison
 from actbench.analysis.sizes import size_trends
 from actbench.analysis.verdicts import EARLY_GAIN_CAVEAT
 from actbench.report.answers import added_comparisons, sentences, study_note, without_baseline
@@ -18,7 +16,7 @@ from actbench.report.sizes import trend_sentences
 from actbench.report.tables.by_task import is_in_task_table, suite_tables
 from actbench.report.tables.comparisons import differences_table
 from actbench.report.tables.table import Table
-from actbench.report.tokens import retention_sentence, worth_sentences
+from actbench.report.tokens import worth_sentences
 
 
 def ending(results: Results) -> list[Table]:
@@ -37,25 +35,16 @@ def ending(results: Results) -> list[Table]:
 
 
 def further_answers(results: Results) -> list[str]:
-    """Says how the differences change with model size and training length, and what they are worth in tokens."""
-    retained = list(retentions(results))
-    return [
-        *trend_sentences(size_trends(results)),
-        *worth_sentences(results),
-        *(retention_sentence(each, results) for each in retained),
-        *_training_length(results, [row for each in retained for row in (each.early, each.late)]),
-    ]
+    """Says how the differences change with model size, what they are worth in tokens, and how long the runs were."""
+    return [*trend_sentences(size_trends(results)), *worth_sentences(results), *_training_length(results)]
 
 
-def _training_length(results: Results, retested: list[Comparison]) -> list[str]:
-    """We know of no training length beyond which a verdict stops changing, so a result states its length.
-
-    The `retested` comparisons were made at two lengths, and have a sentence of their own.
-    """
+def _training_length(results: Results) -> list[str]:
+    """We know of no training length beyond which a verdict stops changing, so a result states its length."""
     steps: dict[str, list[int]] = {}  # by model, with its size
     for comparison in results.pretraining:
         run = results.first_run(comparison.setup)
-        if comparison.pairs and tokens_per_parameter(run) and comparison not in retested:
+        if comparison.pairs and tokens_per_parameter(run) and not comparison.is_early:
             model = f"{comparison.setup.model} ({millions(size_with_gelu(run))} parameters)"
             steps.setdefault(model, []).append(run.summary["steps"])
     if not steps:

@@ -18,10 +18,6 @@ from actbench.report.tables.table import Table, number, text
 
 FILE = "evidence.json"
 DIGITS = 3
-CAPTION = (
-    "Squares are our sweep over model size, and circles are our other models. Each has its 95% confidence interval. "
-    "A star is the mean of your runs. A diamond is the paper's value, from the training loss of one seed."
-)
 
 
 class Model(NamedTuple):
@@ -69,19 +65,15 @@ def our_evidence() -> list[ClaimEvidence]:
     return TypeAdapter(list[ClaimEvidence]).validate_json(files("actbench.report").joinpath(FILE).read_bytes())
 
 
-def long_comparisons(results: Results) -> list[Comparison]:
-    """Returns the differences in validation loss, without the early results of short runs."""
-    return [each for each in results.pretraining if each.mean is not None and not each.is_early]
-
-
 def evidence_table(results: Results) -> Table:
     """Returns a row for each of the study's comparisons, next to our result for the same model.
 
     A note gives the results of our largest models.
     """
+    late = [each for each in results.pretraining if each.mean is not None and not each.is_early]
     rows, largest = [], []
     for evidence in our_evidence():
-        for comparison in filter(evidence.is_tested_by, long_comparisons(results)):
+        for comparison in filter(evidence.is_tested_by, late):
             name = spelled(evidence.activation)
             assert comparison.mean is not None
             alike = next((model for model in evidence.models if model.is_like(comparison)), None)

@@ -9,16 +9,14 @@ from pathlib import Path
 import torch
 
 from actbench.activations.plain_code import NotWritten, body_of
-from actbench.analysis.cohorts import cohorts
-from actbench.analysis.formula.learned import Learned, disagreement, learned_functions
+from actbench.analysis.formula.learned import Learned, learned_functions
 from actbench.analysis.formula.simple import fit_families
 from actbench.analysis.grids import GRID_SEED
 from actbench.config.placement import LAYER, short_name
 from actbench.errors import BadInput, Problem, strip_control_chars
-from actbench.report.figures.activations import panel_title
 from actbench.report.figures.colours import MUTED, PALETTE
 from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
-from actbench.report.numbers import join, plural
+from actbench.report.numbers import plural
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run
 from actbench.store.atomic import write_text
@@ -51,7 +49,6 @@ class Formulas:
         self.by_run = learned_functions(runs)
         self.layers = [layer for layers in self.by_run for layer in layers]
         self.families = fit_families(self.layers)
-        self.disagreement = disagreement(self.by_run)
         self.bodies: list[list[str]] = []  # the lines of code of `exact`, by layer
         self.why_no_exact = ""
         try:
@@ -89,22 +86,12 @@ class Formulas:
         return Table.of("formulas", title, columns, map(asdict, self.families), self.notes())
 
     def notes(self) -> list[str]:
-        """Returns notes that define the error, say how well the runs agree, and name what could not be done."""
+        """Returns notes that define the error, and name what could not be done."""
         notes = [
             "Error: the RMS error on the layers' actual inputs, divided by the standard deviation of their outputs. It "
             "includes the variation between layers and runs. The first row is `simple`. Only training can show how "
             "good it is."
         ]
-        if self.disagreement is not None:
-            by_layer = join(
-                f"{_percent(value)} in {panel_title(slot).lower()}" for slot, value in self.disagreement.items()
-            )
-            notes.append(f"Between the runs, a function's standard deviation is {by_layer}, on the scale of the error.")
-        elif len(self.runs) > 1:
-            notes.append("The runs have different numbers of layers, so their agreement is not measured.")
-        variants = [variant for cohort in cohorts(self.runs) for variant in cohort.variants]
-        if len(variants) > 1:
-            notes.append(f"The runs differ in more than their seeds: the fit pools runs of {len(variants)} set-ups.")
         if any(layer.module.whole_row for layer in self.layers):
             notes.append(
                 "The learned function normalises each token's vector. `simple` uses the mean norms as constants."
@@ -130,7 +117,6 @@ class Formulas:
             "file": str(path),
             "runs": [run.id for run in self.runs],
             "families": list(map(asdict, self.families)),
-            "disagreement": self.disagreement,
             "exact_of": self.runs[0].id if self.bodies else None,
             "notes": self.notes(),
             "command": self.command(path),

@@ -4,7 +4,6 @@ A variant is the runs of one activation, one per seed. A "slot" is the name of a
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
 from os.path import commonpath
 from pathlib import Path
 from statistics import fmean
@@ -19,7 +18,7 @@ from actbench.config.placement import LAYER
 from actbench.report.figures.activations import initial_label, panel_title
 from actbench.report.figures.colours import colours
 from actbench.report.figures.drawing import HeatMap, Line, LinePanel, heat_figure, line_figure, mean_line, save
-from actbench.report.numbers import fixed, join, mean_and_sd, mean_sd
+from actbench.report.numbers import fixed, join, mean_and_sd, mean_sd, value_range
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import FINDINGS, Run
 from actbench.store.findings import ActivityFindings, RankFindings, SimilarityFindings, UnitsFindings
@@ -31,7 +30,7 @@ Quantities = dict[tuple[str, ...], dict[str, float]]  # keyed by (slot,), or by 
 AUTOSCALED = ("cosine", "stable_rank", "effective_rank_of_random")  # other y axes start at zero
 SIDES: Final = ("inputs", "outputs")
 MATRICES = ("in", "gate", "out")  # in the order in which a block applies them
-MAX_HISTOGRAMS, MAX_MAPS = 12, 24  # the most layers (evenly spaced) and the most variants that a figure shows
+MAX_MAPS = 24  # the most variants that a figure shows
 
 
 class Analysis(NamedTuple):
@@ -94,21 +93,11 @@ def analysis_table(variants: Variants, *, by_layer: bool) -> Table:
     subject = f"{analysis.title} on {join(texts)}" if texts else analysis.title
     how = "mean ± sd over seeds" if by_layer else "means over layers ± sd over seeds"
     title = f"{subject}, {how}"
-    notes = [analysis.note, *_sample_notes(variants)]
+    notes = [analysis.note]
+    samples = [variant.first.read(FINDINGS, dict) for variant in variants.values()]
+    if "tokens" in samples[0]:  # two tokenizers give different counts on a short corpus
+        notes.append(f"Each model was measured on {value_range([each['tokens'] for each in samples], str)} tokens.")
     return Table.of(f"analysis-{name}", title, [*columns, *analysis.columns], rows, notes)
-
-
-def _sample_notes(variants: Variants) -> list[str]:
-    """Says how many tokens each variant was measured on. Two tokenizers give different counts on a short corpus."""
-    names_by_sample: dict[str, list[str]] = {}
-    for name, variant in variants.items():
-        findings = variant.first.read(FINDINGS, dict)
-        if "tokens" in findings:
-            sample = f"{findings['tokens']} tokens in sequences of {findings['tokens'] // findings['sequences']}"
-            names_by_sample.setdefault(sample, []).append(name)
-    if len(names_by_sample) == 1:
-        return [f"Each model was measured on {sample}." for sample in names_by_sample]
-    return [f"{join(names)}: measured on {sample}." for sample, names in names_by_sample.items()]
 
 
 def results[T](variant: Variant, findings: type[T]) -> list[T]:
@@ -158,26 +147,6 @@ def plot_similarity(variants: Variants, colour_of: Colours, path: Path) -> None:
         maps.append(HeatMap(name, depths, depths, cosines))
     note = "Depth 0 is the first block's input; the others are the blocks' outputs. Mean cosine over all tokens."
     save(heat_figure(maps, "cosine", 1.0, [note], axis_label="depth"), path)
-
-
-def plot_histograms(variants: Variants, colour_of: Colours, path: Path) -> None:
-    """Draws histograms of each layer's inputs and outputs, with one line per variant."""
-    seeds_of = {name: results(variant, ActivityFindings) for name, variant in variants.items()}
-    slots = list(dict.fromkeys(slot for seeds in seeds_of.values() for slot in seeds[0]["slots"]))
-    evenly_spaced = np.unique(np.linspace(0, len(slots) - 1, MAX_HISTOGRAMS).round().astype(int))
-    panels = []
-    for slot in (slots[i] for i in evenly_spaced):
-        for side in SIDES:
-            lines = []
-            for name, seeds in seeds_of.items():
-                if slot in seeds[0]["slots"]:
-                    edges = np.array(seeds[0]["edges"])
-                    fractions = np.mean([seed["slots"][slot][side]["fractions"] for seed in seeds], axis=0)
-                    x = (edges[:-1] + edges[1:]) / 2
-                    y = np.where(fractions > 0, fractions, np.nan)  # a logarithmic axis has no zero
-                    lines.append(Line(name, colour_of[name], x, y, width=1.1))
-            panels.append(LinePanel(f"{panel_title(slot)}, {side}", "value", "fraction of values", lines, log="y"))
-    save(line_figure(panels, 4), path)
 
 
 def _analysis_of(variants: Variants) -> str:
@@ -297,7 +266,7 @@ ACTIVITY = Analysis(
         "zero_share": "share of outputs of 0",
         "gradient_norm": "gradient norm, block",
     },
-    {"": plot_by_depth, "-histograms": plot_histograms},
+    {"": plot_by_depth},
 )
 UNITS = Analysis(
     "Active neurons and max activation",
@@ -328,18 +297,6 @@ def rank_history(runs: Sequence[Run]) -> list[dict[str, object]]:
                 for matrix, measures in matrices.items():
                     history.append({"run": run.id, "step": row["step"], "layer": layer, "matrix": matrix, **measures})
     return history
-
-
-def rank_history_table(history: Sequence[Mapping[str, object]]) -> Table:
-    """Returns the table of the rows that `rank_history` gives."""
-
-    def of_one_run(column: Column) -> Column:
-        return replace(column, show=lambda rank: column.show(mean_sd([rank])))
-
-    columns = [text("run"), number("step"), text("layer", show=_layer_number), text("matrix")]
-    columns += map(of_one_run, RANK.columns)
-    rows = [{**row, "runs": [row["run"]]} for row in history]
-    return Table.of("analysis-rank-training", f"{RANK.title} over training", columns, rows, [RANK.note])
 
 
 def plot_rank_history(history: Sequence[Mapping[str, object]], runs: Sequence[Run], path: Path) -> None:

@@ -22,12 +22,12 @@ from actbench.config.optimizers import Optimizer
 from actbench.config.placement import has_custom_block, short_name
 from actbench.config.schema import GptSection
 from actbench.errors import BadInput
-from actbench.report.declared import declared_by, initial_coefficients, returned_expression
+from actbench.report.declared import declared_by, initial_coefficients
 from actbench.report.numbers import count, join, millions, plural, value_range
 from actbench.report.quantities import measured, task_marks
 from actbench.report.spelling import spelled, task_title
 from actbench.report.tables.latex import latex
-from actbench.report.tables.setup import TOKENIZERS, coefficient_settings, corpus_in_words
+from actbench.report.tables.setup import TOKENIZERS, corpus_in_words
 from actbench.report.tables.table import markdown, value_at
 from actbench.store import Run
 
@@ -41,25 +41,19 @@ class Formula(NamedTuple):
     source: str
 
 
-class Code(NamedTuple):
-    """A line of Python."""
-
-    source: str
-
-
-Segment = str | Formula | Code
+Segment = str | Formula
 
 
 class Methods(NamedTuple):
-    """A paragraph made of text, formulas and code. The segments are concatenated without added spaces."""
+    """A paragraph made of text and formulas. The segments are concatenated without added spaces."""
 
     segments: Sequence[Segment]
 
     def to_markdown(self) -> str:
-        return self._written(markdown, "`{}`")
+        return self._written(markdown)
 
     def to_latex(self) -> str:
-        return PREAMBLE + self._written(latex, r"\texttt{{{}}}", escapes_code=True)
+        return PREAMBLE + self._written(latex)
 
     def to_html(self) -> str:
         """The page has no renderer for mathematics, so it shows a formula as its LaTeX source."""
@@ -68,13 +62,11 @@ class Methods(NamedTuple):
         ]
         return "".join(parts)
 
-    def _written(self, escaped: Callable[[str], str], code: str, *, escapes_code: bool = False) -> str:
+    def _written(self, escaped: Callable[[str], str]) -> str:
         text = ""
         for segment in self.segments:
             if isinstance(segment, Formula):
                 text += f"${segment.source}$"
-            elif isinstance(segment, Code):
-                text += code.format(escaped(segment.source) if escapes_code else segment.source)
             else:
                 text += " " * segment.startswith(" ") + escaped(segment) + " " * segment.endswith(" ")
         return text.strip() + "\n"
@@ -113,7 +105,6 @@ def methods(results: Results) -> Methods | None:
         *_for_each(models, _optimizer),
         *_tuning(models, list(results.grids.grids.values())),
         *_tuning_of_other_keys(models, results.chosen),
-        *_coefficients(models),
         *_initial_values(models),
         *_downstream(results),
         _pairing([model.first for model in models]),
@@ -135,8 +126,6 @@ def _activations(results: Results, models: Sequence[Model]) -> Iterator[Segment]
         if formula := declared_by(run).formula:
             yield from (f" {spelled(name)} is ", Formula(formula), ".")
             names_gate |= {"g", "v"} <= set(re.findall("[a-zA-Z]+", formula))
-        elif expression := returned_expression(run):
-            yield from (f" {name} computes ", Code(expression), ".")
     if names_gate:
         yield from (" The gate ", Formula("g"), " and the value ", Formula("v"), " are two projections of the input.")
     if resized := dict.fromkeys(label for label, run in labelled if _has_another_width(run)):
@@ -228,25 +217,6 @@ def _own_settings(optimizer: Optimizer, run: Run) -> Iterator[str]:
     for name, value in optimizer.shown_settings(run.recipe.optimizer).items():
         if value is not None:
             yield f"{'β =' if name == 'betas' else name} {tuple(value) if isinstance(value, list) else value}"
-
-
-def _coefficients(models: Sequence[Model]) -> Iterator[str]:
-    """Yields sentences on how the activations' own parameters are trained, if they have any."""
-    places: dict[str, dict[str, list[str]]] = {}  # description -> activation -> models
-    for model in models:
-        for label, run in model.runs.items():
-            lr, schedule = coefficient_settings(run).values()
-            if isinstance(lr, float):
-                description = f"have a {'constant' if schedule == 'constant' else 'peak'} learning rate of {lr:g}"
-            elif lr == "frozen":
-                description = "are frozen"
-            else:
-                continue
-            places.setdefault(description, {}).setdefault(spelled(label), []).append(model.name)
-    for description, models_of in places.items():
-        where = {label: f" in {join(names)}" if len(names) < len(models) else "" for label, names in models_of.items()}
-        subjects = [f"of {join(labels)}{place}" for place, labels in grouped(where, where.__getitem__).items()]
-        yield f"The coefficients {' and '.join(subjects)} {description}."
 
 
 def _initial_values(models: Sequence[Model]) -> Iterator[str]:

@@ -47,15 +47,6 @@ class Bold(str):
         return self
 
 
-def digits_of_width(width: float) -> int:
-    """Returns the number of decimals needed to show an interval's width.
-
-    The width gets two significant digits if its leading digit is 1 or 2, and one significant digit otherwise.
-    """
-    exponent = math.floor(math.log10(width))
-    return min(MAX_DIGITS, max(0, -exponent + (width < 3 * 10**exponent)))
-
-
 def significant(value: float, digits: int, sign: str = "") -> str:
     """Formats a number with `digits` decimals, or with more if it would otherwise look like zero."""
     return fixed(digits_for([value], digits), sign)(value)

@@ -17,7 +17,7 @@ from actbench.analysis.results import Results
 from actbench.errors import strip_control_chars
 from actbench.report.answers import answers, model_sizes, study_note
 from actbench.report.caveats import caveats
-from actbench.report.claims import JudgedClaim, judged_claims, late_changes
+from actbench.report.claims import JudgedClaim, judged_claims
 from actbench.report.ending import further_answers
 from actbench.report.figures.colours import activation_colours
 from actbench.report.methods import Methods, methods
@@ -55,7 +55,7 @@ def write_report(folder: Path, results: Results, fitted: StoredFits | None = Non
         note=study_note(results),
         claims=judged_claims(results),
         answers=[*answers(results), *further_answers(results)],
-        caveats=[*late_changes(plan.statements), *caveats(results)],
+        caveats=caveats(results),
         sections=sections(results, folder, fitted),
         methods=methods(results),
     )

@@ -17,14 +17,13 @@ from actbench.config.placement import has_custom_block
 from actbench.errors import BadInput
 from actbench.report import evidence, sizes
 from actbench.report.answers import is_main
-from actbench.report.approximation import approximation_tables, plot_approximation
+from actbench.report.approximation import approximation_table, plot_approximation
 from actbench.report.figures import tuning
-from actbench.report.figures.activations import plot_shapes
+from actbench.report.figures.activations import plot_by_model
 from actbench.report.figures.coefficients import coefficients_table, trajectories
 from actbench.report.figures.colours import activation_colours
 from actbench.report.figures.differences import plot_differences
 from actbench.report.figures.drawing import also_as_pdf
-from actbench.report.figures.evidence import plot_evidence
 from actbench.report.figures.losses import plot_training
 from actbench.report.inspection import ANALYSES, analysis_table
 from actbench.report.tables.by_task import suite_tables
@@ -101,9 +100,8 @@ def _results(results: Results, folder: Path) -> Iterator[Table | Picture]:
         yield draw(folder, "overview", "Difference from the baseline", OVERVIEW, plot)
 
     # After --add, the report is about the added function, for which we have no published results.
-    if results.plan.beside_evidence and not results.plan.added and (table := evidence.evidence_table(results)).rows:
-        plot = partial(plot_evidence, evidence.our_evidence(), evidence.long_comparisons(results))
-        yield from (draw(folder, "evidence", "Your runs among ours", evidence.CAPTION, plot), table)
+    if results.plan.beside_evidence and not results.plan.added:
+        yield evidence.evidence_table(results)
 
     downstream = [each for each in results.comparisons if not each.setup.is_pretraining and each.role != "control"]
     yield differences_table(results.pretraining, "pretraining-differences")
@@ -149,7 +147,8 @@ def _learnable(results: Results) -> dict[str, list[Run]]:
 
 def _plot_learned(learnable: dict[str, list[Run]], path: Path) -> None:
     titles = sorted(learnable, key=lambda title: not learnable[title][0].info.get("code"))  # the user's own come first
-    plot_shapes([replace(curves_of_runs(learnable[title][:1])[0], label=title) for title in titles[:MAX_LEARNED]], path)
+    models = [replace(curves_of_runs(learnable[title][:1])[0], label=title) for title in titles[:MAX_LEARNED]]
+    plot_by_model(models, path)
 
 
 def _analyses(results: Results) -> Iterator[Table | Picture]:
@@ -168,10 +167,10 @@ def _approximation(fitted: StoredFits | None, folder: Path) -> Iterator[Table | 
     """Yields the approximation errors of one-hidden-layer networks, and the errors' slopes against network size."""
     if fitted is None or not fitted.fits:
         return
-    slopes, errors = approximation_tables(fitted.fits)
+    slopes = approximation_table(fitted.fits)
     if len(fitted.fits) < fitted.requested:
         missing = f"{len(fitted.fits)} of {fitted.requested} fits are finished: the rest may change the slopes."
         slopes = replace(slopes, notes=(*slopes.notes, missing))
     caption = "Largest error against parameter count of one-hidden-layer networks: median and range over seeds."
     plot = partial(plot_approximation, fitted.fits)
-    yield from (slopes, errors, draw(folder, "approximation", "How fast functions are approximated", caption, plot))
+    yield from (slopes, draw(folder, "approximation", "How fast functions are approximated", caption, plot))

@@ -3,39 +3,30 @@
 A trend is the difference between one activation and its baseline, measured at several model sizes.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from matplotlib.axes import Axes
-from matplotlib.lines import Line2D
+import numpy as np
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.results import run_of
 from actbench.analysis.sizes import SizeTrend
 from actbench.analysis.verdicts import FEWEST_SEEDS, SIGNIFICANT
-from actbench.report.figures.colours import MUTED, colours
-from actbench.report.figures.drawing import add_legend, panel_grid, save, style
+from actbench.report.figures.colours import colours
+from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
 from actbench.report.numbers import digits_for, fixed, join, millions, plural
 from actbench.report.quantities import tokens_per_parameter
-from actbench.report.spelling import spelled
 from actbench.report.tables.table import Table, estimate, number, text
 
-CAPTION = "Differences in validation loss with their 95% CIs. Below zero is better, and a filled dot is significant."
+CAPTION = "Differences in validation loss with their 95% CIs. Below zero is better."
 METHOD = "The t-interval is over each seed's least-squares slope. It is uncorrected, and holds only for these sizes."
 SAME_LENGTH = 1.5  # tokens per parameter within this factor count as equal
 DODGE = 1.035  # neighbouring lines are shifted by this factor along the x axis, so that error bars do not overlap
 
 
 def trend_sentences(trends: Sequence[SizeTrend]) -> list[str]:
-    """Returns a sentence for each trend over several sizes.
-
-    If two trends compare the same pair of activations, their sentences also name the models.
-    """
-    pairs = [(trend.activation, trend.against) for trend in trends]
-    sentences = []
-    for pair, trend in zip(pairs, trends, strict=True):
-        sentences.append(_sentence(trend) if pairs.count(pair) == 1 else f"{_models(trend)}: {_sentence(trend)}")
-    return sentences
+    """Returns a sentence for each trend over several sizes, after the names of its smallest and its largest model."""
+    return [f"{_models(trend)}: {_sentence(trend)}" for trend in trends]
 
 
 def _sentence(trend: SizeTrend) -> str:
@@ -102,47 +93,28 @@ def scaling_table(trends: Sequence[SizeTrend]) -> Table:
     return Table.of("scaling", title, columns, rows, [METHOD], detail=True)
 
 
-@style()
 def plot_scaling(trends: Sequence[SizeTrend], path: Path) -> None:
     """Draws a panel for each series of models, with a line for each activation."""
-    panels = list(grouped(trends, lambda trend: (trend.points[0].comparison.setup, trend.unit, trend.counted)).values())
-    has_one_baseline = all(len({trend.against for trend in panel}) == 1 for panel in panels)
-    label_of = {
-        id(each): each.activation if has_one_baseline else f"{each.activation} − {each.against}" for each in trends
-    }
-    colour_of = colours((label_of[id(each)], _activation(each)) for each in trends)
-    keys = [Line2D([], [], color=colour, marker="o", label=spelled(label)) for label, colour in colour_of.items()]
-    figure, all_axes = panel_grid(len(panels), keys)
-    for axes, panel in zip(all_axes, panels, strict=True):
-        axes.axhline(0.0, color=MUTED, linewidth=0.9)
-        for position, trend in enumerate(panel):
-            _draw_trend(axes, trend, colour_of[label_of[id(trend)]], DODGE ** (position - (len(panel) - 1) / 2))
-        sizes = sorted({point.parameters for trend in panel for point in trend.points})
-        baseline = spelled(panel[0].against) if has_one_baseline else "the baseline"
-        axes.set(xscale="log", xlabel=panel[0].counted, ylabel=f"Δ loss to {baseline} ({panel[0].unit})")
-        axes.set_xticks(sizes, list(map(millions, sizes)))
-        axes.set_xlim(sizes[0] / 1.3, sizes[-1] * 1.3)
-        axes.minorticks_off()
-        if len(panels) > 1:
-            axes.set_title(_models(panel[0]))
-    add_legend(figure, keys)
-    save(figure, path)
+    labels = [f"{trend.activation} − {trend.against}" for trend in trends]
+    activations = [run_of(trend.points[0].comparison.observations).activation for trend in trends]
+    colour_of = colours(zip(labels, activations, strict=True))
+    by_series = grouped(trends, lambda trend: (trend.points[0].comparison.setup, trend.unit, trend.counted))
+    panels = []
+    for (_, unit, counted), series in by_series.items():
+        millions_of = sorted({float(f"{point.parameters / 1e6:.2g}") for trend in series for point in trend.points})
+        lines = [_line(trend, colour_of, DODGE ** (i - (len(series) - 1) / 2)) for i, trend in enumerate(series)]
+        title, x_label = _models(series[0]), f"{counted} (millions)"
+        panels.append(LinePanel(title, x_label, f"Δ loss ({unit})", lines, "x", x_ticks=millions_of, marks_zero=True))
+    save(line_figure(panels), path)
 
 
-def _activation(trend: SizeTrend) -> str:
-    return run_of(trend.points[0].comparison.observations).activation
-
-
-def _draw_trend(axes: Axes, trend: SizeTrend, colour: str, shift: float) -> None:
-    sizes, means = [], []
+def _line(trend: SizeTrend, colour_of: Mapping[str, str], shift: float) -> Line:
+    label = f"{trend.activation} − {trend.against}"
+    points = []
     for comparison, _, _, parameters, factor in trend.points:
-        if not comparison.is_fair:
-            continue
-        sizes.append(shift * parameters)
-        means.append(factor * (comparison.mean or 0.0))
-        if comparison.interval is not None:
-            low, high = comparison.interval
-            axes.vlines(sizes[-1], factor * low, factor * high, color=colour)
-        fill = colour if comparison.verdict in SIGNIFICANT else "white"
-        axes.plot(sizes[-1], means[-1], "o", color=colour, markerfacecolor=fill, markersize=4.5, zorder=3)
-    axes.plot(sizes, means, color=colour, linewidth=0.9)
+        if comparison.is_fair:
+            mean = comparison.mean or 0.0
+            low, high = comparison.interval or (mean, mean)
+            points.append((shift * parameters / 1e6, factor * mean, factor * low, factor * high))
+    x, y, lows, highs = np.reshape(points, (-1, 4)).T
+    return Line(label, colour_of[label], x, y, (lows, highs), width=0.9, bars=True)

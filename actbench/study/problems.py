@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from actbench.activations import has_coefficients
-from actbench.analysis.gain_retention import LENGTH_DEPENDENT_KEYS
 from actbench.analysis.labels import activation_label, usual_partner, with_attention
 from actbench.analysis.plan import Claim
 from actbench.analysis.verdicts import FEWEST_SEEDS
@@ -39,8 +38,9 @@ from actbench.training.hf.import_model import PREFIX
 
 # Runs that differ in a key that begins with one of these have losses that cannot be compared.
 LOSS_DEFINING_KEYS = ("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")
-# Bookkeeping and activation keys, which are ignored when short runs are compared with their long runs.
+# The keys in which short runs may differ from their long runs. With equal warm-up steps, `warmup_fraction` differs.
 NON_MODEL_KEYS = (
+    *("budget.", "optimizer.lr", "schedule.warmup_fraction", "validation.sequences"),
     *("name", "seed", "hardware.compile", "logging.", "checkpoint.", "validation.every_steps"),
     *("model.activation", "optimizer.activation"),
 )
@@ -185,8 +185,7 @@ def _first_looks_problems(study: Study, recipes: Sequence[Recipe]) -> Problems:
 def _keys_besides_length(short: Recipe, long: Recipe) -> list[str]:
     """Returns the keys in which two recipes differ, ignoring training length, activation and bookkeeping."""
     keys = changes(short.model_dump(mode="json"), long.model_dump(mode="json"))
-    ignored = (*LENGTH_DEPENDENT_KEYS, *NON_MODEL_KEYS)
-    return [key for key in keys if not key.startswith(ignored) and key != "model.attention"]
+    return [key for key in keys if not key.startswith(NON_MODEL_KEYS) and key != "model.attention"]
 
 
 def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns) -> Problems:

@@ -84,8 +84,8 @@ class Study(Section):
     A measure that [cannot distinguish the two](statistics.md#controls) gives no verdict"""
     first_looks: dict[str, str] = Field(default_factory=dict)
     """short runs, for an early result: maps a model to the same model with fewer steps on the same seeds, by recipe
-    name, as in `{gpt-nano: gpt-short}`. The study then reports [what fraction of an early gain
-    remains](studies.md#short-runs-for-an-early-result)"""
+    name, as in `{gpt-nano: gpt-short}`. Their differences are printed [as an early
+    result](studies.md#short-runs-for-an-early-result)"""
     comparisons: Several[PlannedComparison] = ()
     """comparisons besides those with the baseline, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN

@@ -107,7 +107,7 @@ class Trial:
     @property
     def has_exchange_rate(self) -> bool:
         """Whether the baseline also trains on a smaller budget, to convert loss differences into training tokens."""
-        if self.has_first_look or self.thorough or self.ladder:
+        if self.has_first_look or self.ladder:
             return False
         return self.seeds >= DEFAULT_SEEDS and not why_not_shortened(self.recipes[0])
 

@@ -1,7 +1,6 @@
 """A trial's output for a terminal, a notebook or a script: its study's tables, and a sentence on each activation."""
 
 from dataclasses import dataclass, replace
-from html import escape
 from pathlib import Path
 from typing import Any
 
@@ -115,10 +114,7 @@ class TrialSummary:
     def __repr__(self) -> str:
         return self.to_text()
 
-    def _repr_html_(self) -> str:
-        """Returns the HTML that Jupyter displays."""
-        paragraphs = [f"<p>{escape(sentence)}</p>" for sentence in self.advice]
-        return "\n".join([*(table.to_html() for table in self._tables), *paragraphs])
+    _repr_markdown_ = to_markdown  # what Jupyter displays
 
     @property
     def _tables(self) -> list[Table]:

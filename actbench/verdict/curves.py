@@ -80,12 +80,9 @@ class Log:
         run = self.runs[-1]
         if run.first_step is None and run.first_epoch is None:
             run.first_step, run.first_epoch = self.step, self.epoch
-        run.cautions = []
-        if run.n_validations and entry.numbers.get("step", math.nan) == run.step and value != run.value:
-            run.cautions.append(f"has several values of {self.metric} at its last step, of which the last counts")
         run.n_validations += (self.step, self.epoch, value) != (run.step, run.epoch, run.value)
         run.step, run.epoch, run.value, run.seconds = self.step, self.epoch, value, self.seconds
-        run.line, run.later_metric, run.later_loss, run.has_traceback = entry.quote(name), "", 0.0, False
+        run.line, run.later_loss, run.has_traceback = entry.quote(name), 0.0, False
         run.is_finished = self.stopped_at == (self.step, self.epoch)
         if self.seconds is None and self.step and self.step_times:
             run.seconds = self.step * median(self.step_times)
@@ -113,13 +110,8 @@ class Log:
             run.is_finished, self.stopped_at = True, (self.step, self.epoch)
         if run.step is not None and 0 < numbers.get("max_steps", 0) < math.inf:
             run.planned_steps = int(numbers["max_steps"])
-        if is_measured:
-            return
-        if loss := first_of(TRAINING_LOSSES, numbers):
+        if not is_measured and (loss := first_of(TRAINING_LOSSES, numbers)):
             run.later_loss, run.trained_steps = numbers[loss], self.step
-        for name in numbers:
-            if name.endswith(f"_{self.metric}"):
-                run.later_metric = name
 
     def _since(self, step: int | None, epoch: float | None) -> float:
         """Returns the steps since `step`, or else the epochs since `epoch`. NaN if neither can be computed."""

@@ -4,8 +4,11 @@ An *entry* holds the named numbers of one line, row, JSON object or step. A *mar
 numbers, such as "val" or "best". It comes from a `split` field, an enclosing JSON key or a folder name.
 """
 
+import json
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import groupby
 from pathlib import Path
 
 from actbench.data.file_formats import read_rows, two_columns
@@ -23,18 +26,10 @@ from actbench.verdict.names import (
     words_of,
 )
 from actbench.verdict.runs import Entry, parse_count, parse_number
-from actbench.verdict.text import MAX_LINE, NUMBER, text_entries
+from actbench.verdict.text import NUMBER, text_entries
 
 SPLIT_KEYS = ("split", "mode", "phase", "stage", "event", "type")  # keys whose value may name a split
-MAX_WAITING = 100  # the maximum number of JSON entries that are buffered until their object ends
 AMBIGUOUS = re.compile(r"[-\N{MINUS SIGN}]?[1-9]\d{0,2}[.,]\d{3}")  # 1,012 is 1012 in English and 1.012 in German
-
-_JSON_TOKEN = re.compile(
-    rf'"(?P<name>[^"]+)"\s*:\s*"?(?P<number>{NUMBER})"?\s*(?=[,}}])'
-    rf'|"(?:{"|".join(SPLIT_KEYS)})"\s*:\s*"(?P<split>\w+)"'
-    r'|(?:"(?P<parent>\w+)"\s*:\s*)?\{|\}',
-    re.IGNORECASE,
-)
 
 
 def read_entries(path: Path) -> Iterator[Entry]:
@@ -112,50 +107,35 @@ def _table_entries(path: Path) -> Iterator[Entry]:
 
 
 def _json_entries(path: Path) -> Iterator[Entry]:
-    """Yields an entry for the numbers between one brace and the next.
-
-    The file is streamed, because a JSON parser would hold a Hugging Face Trainer's whole history in memory. A nested
-    object splits its enclosing object into parts. The parts are buffered until the enclosing object ends, since its
-    step may come last.
-    """
-    waiting: list[tuple[dict[str, float], list[str]]] = []
-    parts_by_depth: list[list[dict[str, float]]] = [[]]
-    for numbers, marks, brace in _json_parts(path):
-        if numbers:
-            waiting.append((numbers, marks))
-            parts_by_depth[-1].append(numbers)
-        if brace == "{":
-            parts_by_depth.append([])
-        elif len(parts_by_depth) > 1:
-            parts = parts_by_depth.pop()
-            steps = {name: part[name] for part in parts for name in STEPS if name in part}
-            for part in parts:
-                part |= steps
-        if len(parts_by_depth) == 1 or len(waiting) > MAX_WAITING:
-            yield from (_entry(numbers, path, marks) for numbers, marks in waiting)
-            waiting = []
-            parts_by_depth = [[] for _ in parts_by_depth]
-    yield from (_entry(numbers, path, marks) for numbers, marks in waiting)
-
-
-def _json_parts(path: Path) -> Iterator[tuple[dict[str, float], list[str], str]]:
-    """Yields (numbers, marks, brace) for each brace, with the numbers and marks found since the previous brace."""
-    numbers: dict[str, float] = {}
-    marks: list[str] = []
-    rest = ""
+    """Yields the entries of a JSON file, or of each line that is JSON. A killed run may leave half a line."""
     with open_text(path) as file:
-        while chunk := file.read(MAX_LINE):
-            text, end = rest + chunk, 0
-            for token in _JSON_TOKEN.finditer(text):
-                end = token.end()
-                if token["name"]:
-                    numbers[canonical(token["name"])] = float(token["number"])
-                elif token["split"]:
-                    marks.append(token["split"])
-                else:
-                    yield numbers, marks, token[0][-1]
-                    numbers, marks = {}, [token["parent"] or ""]
-            rest = text[end:][-MAX_LINE:]
+        whole = file.read() if format_of(path) == "json" else ""
+        try:
+            yield from _entries_in(json.loads(whole), path)
+        except ValueError:
+            for line in whole.splitlines() or file:
+                with suppress(ValueError):
+                    yield from _entries_in(json.loads(line), path)
+
+
+def _entries_in(data: object, path: Path, parent: str = "") -> Iterator[Entry]:
+    """Yields an entry for each sequence of plain values in an object. Its step holds for all, wherever it stands."""
+    if isinstance(data, list):
+        for item in data:
+            yield from _entries_in(item, path)
+    elif isinstance(data, dict):
+        steps = {name: number for name, number in _numbers(data.items()).items() if name in STEPS}
+        for is_nested, items in groupby(data.items(), lambda item: isinstance(item[1], dict | list)):
+            if is_nested:
+                for key, value in items:
+                    yield from _entries_in(value, path, key)
+            elif numbers := _numbers(items):
+                yield _entry(numbers | steps, path, [parent, *(str(data.get(key)) for key in SPLIT_KEYS)])
+
+
+def _numbers(items: Iterable[tuple[str, object]]) -> dict[str, float]:
+    texts = {canonical(key): str(value) for key, value in items if isinstance(value, int | float | str)}
+    return {name: float(text) for name, text in texts.items() if re.fullmatch(NUMBER, text, re.IGNORECASE)}
 
 
 def _event_entries(path: Path) -> Iterator[Entry]:

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from itertools import chain, pairwise
 from pathlib import Path
 
-from actbench import messages
 from actbench.analysis.cohorts import grouped
 from actbench.errors import MAX_NAMES, BadInput, Problem, did_you_mean
 from actbench.verdict.curves import Log
@@ -36,10 +35,6 @@ TRAINER_STATE = "trainer_state.json"
 FINAL_RESULTS = ("eval_results.json", "all_results.json")  # written by the Trainer's final evaluation
 COPIES_OF_HISTORY = ("runs", "wandb", "last-checkpoint")  # folders beside the Trainer's state
 ROUNDING = 5.1e-5  # the rounding error of a value that is printed with four decimals
-# If the runs' values span more than this many units of their last decimal, another run is unlikely to equal their mean
-# by chance.
-FINE_DIGIT = 50
-PROGRESS_EVERY = 250_000  # log entries between progress messages; this many take a few seconds to read
 KEPT_NAMES = 25 * MAX_NAMES  # metric names kept for a hint; limited, since generated text can add any number
 
 _LOG_NAME = re.compile(r"([^.]+|.*\.(txt|log|out|err|jsonl?|csv|tsv|o?\d+|tfevents.*))(\.gz|\.zst)?", re.IGNORECASE)
@@ -145,9 +140,7 @@ def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) ->
         if settings.is_file():
             seeds = (entry.numbers["seed"] for entry in read_entries(settings) if "seed" in entry.numbers)
             log.seed = next(map("{:.0f}".format, seeds), None)
-        for number, entry in enumerate(chain.from_iterable(map(read_entries, paths)), start=1):
-            if number % PROGRESS_EVERY == 0:
-                messages.log.info(f"reading {path}: {number:,} entries so far")
+        for entry in chain.from_iterable(map(read_entries, paths)):
             log.add(entry)
             for name, value in entry.numbers.items():
                 if value % 1 and len(names) < KEPT_NAMES * (1 + is_held_out(name)):
@@ -239,11 +232,10 @@ def _mark_summaries(records: Sequence[_Record]) -> None:
 def _mark_aggregates(records: Sequence[_Record]) -> None:
     """Marks files that aggregate other runs.
 
-    Such a file is named unlike the others. In addition, either its result line has a word such as "mean", or its value
-    is the mean of the other files' values.
+    Such a file is named unlike the others. In addition, either its result line has a word such as "mean", or it holds
+    only a result while all others are numbered, like result.json beside result_1.json.
     """
     by_name = grouped(records, lambda record: _without_numbers(str(record.path)))
-    numbered = [record.run.value for alike in by_name.values() if len(alike) > 1 for record in alike]
     n_with_word = Counter(word for record in records for word in words_of(canonical(record.run.line)))
     rare_words = {word for word in AGGREGATES if 2 * n_with_word[word] < len(records)}
     for record, *alike in by_name.values():
@@ -251,21 +243,10 @@ def _mark_aggregates(records: Sequence[_Record]) -> None:
         if alike or run.seed:
             continue
         has_aggregate_word = not rare_words.isdisjoint(words_of(canonical(run.line)))
-        if has_aggregate_word or (not record.has_training and _is_mean(run.value, numbered)):
+        is_odd_one_out = len(by_name) == 2 < len(records)
+        is_bare_result = math.isfinite(run.value) and not record.has_training and not run.is_curve
+        if has_aggregate_word or (is_odd_one_out and is_bare_result):
             _mark_side_file(run, SUMS_UP)
-
-
-def _is_mean(value: float, values: Sequence[float]) -> bool:
-    """Whether `value` equals the mean of `values` to the last digit, with enough digits to make chance unlikely."""
-    if not values:
-        return False
-    last_digit: float = 10 ** -max(map(_decimals, (value, *values)))
-    is_fine = FINE_DIGIT * last_digit < max(values) - min(values)
-    return is_fine and abs(value - sum(values) / len(values)) <= last_digit / 2
-
-
-def _decimals(value: float) -> int:
-    return len(f"{value:.9g}".partition(".")[2])
 
 
 def _without_numbers(name: str) -> str:

@@ -64,7 +64,6 @@ class LoggedRun:
     planned_steps: int | None = None
     trained_steps: int | None = None
     later_loss: float = 0.0  # the last training loss
-    later_metric: str = ""  # such as quantized_val_loss
     is_finished: bool = False  # the trainer reported that it finished, at whatever step
     has_traceback: bool = False
 

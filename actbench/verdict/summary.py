@@ -107,8 +107,6 @@ class Summary:
             yield f"{results}. Its first run ends with {runs[0].line}"
         if self.metric.name in TRAINING_LOSSES:
             yield f"In most trainers, {self.metric.name} is the training loss, not a validation loss."
-        if later := next((run for run in counted(self.runs) if run.later_metric), None):
-            yield f"{later.source} later logs another metric, which --metric {later.later_metric} selects."
         for (is_side_file, fault), runs in grouped(self.runs, lambda run: (run.is_side_file, run.fault)).items():
             if fault:
                 yield f"{'Skipped' if is_side_file else 'Left out'} {_sources(runs)}: {fault}."

@@ -100,7 +100,6 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
         raise BadInput(Problem("every run has a different name", str(path), hint="name the variants' column with --by"))
     for of_model in grouped([run for run in runs if not run.fault], lambda run: run.model).values():
         _check_settings(of_model, rows, naming)
-        _note_rounding(of_model, rows, metric)
     return metric, runs
 
 
@@ -220,19 +219,6 @@ def _setting(cell: str) -> float | str:
     return number if math.isfinite(number) else folded(cell)
 
 
-def _note_rounding(runs: Sequence[LoggedRun], rows: dict[str, Cells], metric: str) -> None:
-    """Adds a caution to rows whose result is rounded more coarsely than the others."""
-    decimals = [_count_decimals(rows[run.source][metric]) for run in runs]
-    finest = min(max(decimals), ENOUGH_DECIMALS)
-    for run, n_decimals in zip(runs, decimals, strict=True):
-        if n_decimals < finest - 1 and math.isfinite(run.value):  # one missing decimal is usually a trailing zero
-            run.cautions.append(f"has fewer decimals of {metric} than other rows, and may have lost precision")
-
-
-def _count_decimals(cell: str) -> int:
-    return len(cell.replace(",", ".").partition(".")[2])
-
-
 def _canonical_cells(row: Sequence[tuple[str, str]], where: str, conflicts: dict[str, str]) -> Cells:
     """Returns a row's cells by canonical name.
 
@@ -285,7 +271,7 @@ def _run(
     number = re.fullmatch(r"(?:seed[-_= ]?|s)?0*(\d+)(?:[.,]0+)?", seed, re.IGNORECASE)  # 7, 07, 7.0 and seed7
     run.seed = number[1] if number else seed or None
     # Without a seed or a name, two runs with rounded results may have equal rows by chance.
-    if run.seed or cell(NAMES) or _count_decimals(cells[metric]) >= ENOUGH_DECIMALS:
+    if run.seed or cell(NAMES) or len(cells[metric].replace(",", ".").partition(".")[2]) >= ENOUGH_DECIMALS:
         run.fingerprint = hash(tuple(cells.values()))
     thousands = r"[.'\s]" if "," in cells[metric] else r"[,'\s]"  # the metric's cell shows the decimal mark
     with suppress(BadInput):  # a time such as "2h 5m" is no reason to refuse the table

@@ -8,7 +8,7 @@ about: >-
   very small GPT is trained with SwiGLU, PolyNorm and PolyReLU, and a very small BERT with GELU and RAF. The BERT uses
   local-attention init, which is actbench's choice and not RAFT's. Each model has six seeds, and none of them was used
   to choose its recipe. The BERT is also trained for a seventh of its steps, to
-  show what fraction of an early gain remains at the end. The papers' models are about a thousand times as large or
+  show how much of an early gain remains at the end. The papers' models are about a thousand times as large or
   more, so a verdict here neither confirms nor refutes their results.
 baseline: gelu
 baselines: {gpt-findings: swiglu}

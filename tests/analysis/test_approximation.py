@@ -9,10 +9,10 @@ import pytest
 import torch
 
 from actbench.activations import available
-from actbench.analysis.approximation import TARGETS, Fit, Network, fit, fit_once, piecewise_bound, stored_fits, width_of
+from actbench.analysis.approximation import TARGETS, Fit, Network, fit, fit_once, stored_fits, width_of
 from actbench.config.approximation import ApproximationSection
 from actbench.messages import sent_to
-from actbench.report.approximation import approximation_tables, plot_approximation
+from actbench.report.approximation import approximation_table, plot_approximation
 from support.faults import refusal
 
 
@@ -21,13 +21,14 @@ def test_a_power_law_gives_its_slope_over_seeds_without_exact_fits(tmp_path):
     errors = {size: {seed: size**slope for seed, slope in slopes.items()} for size in (16, 32, 64)}
     errors[128] = dict.fromkeys(slopes, 9e-7)
     fits = [Fit("square", "relu", size, size // 3, size, by_seed, by_seed) for size, by_seed in errors.items()]
-    rate = approximation_tables(fits)[0].rows[0].values
+    rate = approximation_table(fits).rows[0].values
     half = 4.302653 * 0.1 / math.sqrt(3)  # t of 2 degrees of freedom at 97.5 %, and the sd of the three
     assert rate["slopes"] == pytest.approx(slopes) and rate["exact_from"] == 128
+    assert [each["largest"] for each in rate["fits"]] == [each.largest for each in fits]
     assert rate["slope_interval_95"] == pytest.approx((-2 - half, -2 + half), rel=1e-5)
-    assert approximation_tables(fits[2:])[0].rows[0].values["slope"] is None
+    assert approximation_table(fits[2:]).rows[0].values["slope"] is None
     plot_approximation(fits, tmp_path / "a.svg")
-    assert "lower bound for ReLU" in (tmp_path / "a.svg").read_text(encoding="utf-8")
+    assert "ReLU" in (tmp_path / "a.svg").read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(("activation", "parameters"), [("relu", 13), ("poly_relu", 17), ("raf", 23), ("swiglu", 22)])
@@ -59,10 +60,10 @@ def test_every_activation_can_be_fitted():
 def test_poly_relu_fits_the_square_relu_stays_above_its_bound_and_fits_are_stored(tmp_path, monkeypatch):
     """np.interp through points that are 1 / (2 N^2) below x^2 is the best function of N linear pieces."""
     knots, x = np.linspace(-1, 1, 6), np.linspace(-1, 1, 10_001)
-    assert np.abs(np.interp(x, knots, knots**2 - 0.02) - x**2).max() == pytest.approx(piecewise_bound(5), rel=1e-3)
+    assert np.abs(np.interp(x, knots, knots**2 - 0.02) - x**2).max() == pytest.approx(1 / (2 * 5**2), rel=1e-3)
     monkeypatch.setattr("actbench.analysis.approximation.fit", partial(fit, steps=30))
     poly, relu = (fit_once("square", name, 14, [0, 1], tmp_path) for name in ("poly_relu", "relu"))
-    assert 10 * min(poly.largest.values()) < piecewise_bound(relu.width + 1) <= min(relu.largest.values())
+    assert 10 * min(poly.largest.values()) < 1 / (2 * (relu.width + 1) ** 2) <= min(relu.largest.values())
     with sent_to(pytest.fail):
         assert fit_once("square", "relu", 14, [0, 1], tmp_path) == relu
     request = ApproximationSection(targets=["square"], activations=["relu"], sizes=[14, 16], seeds=[0, 1])

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from actbench.analysis.plan import Claim, Statement, preregistered_at
-from actbench.report.claims import NOT_PREREGISTERED, late_changes
+from actbench.analysis.plan import Claim, Statement, late_changes, preregistered_at
+from actbench.report.claims import NOT_PREREGISTERED
 from actbench.study import Graph, Study, report_study, run_study
 from actbench.study.node import Node
 from support import fake_runs
@@ -77,7 +77,7 @@ def test_the_report_says_whether_a_claim_was_stated_before_the_runs(runs, tmp_pa
     recorded = record.read_text()
     assert f"Stated on {json.loads(recorded)['statements'][0]['time'][:10]}, before" in report.read_text("utf-8")
     report_study(graph_of(runs[:1], tmp_path, claim=HIGHER))
-    assert "claim was changed after 1 of" in report.read_text("utf-8") and record.read_text() == recorded
+    assert "changed after 1 run had" in report.read_text("utf-8") and record.read_text() == recorded
     run_study(graph_of(runs[:1], tmp_path, claim=HIGHER), launcher)
     assert [statement["finished"] for statement in json.loads(record.read_text())["statements"]] == [0, 1]
 
@@ -88,7 +88,7 @@ def test_a_claim_that_is_added_after_the_runs_is_late(runs, tmp_path):
     assert "No record says that the claim was stated before" in (tmp_path / "mine" / "report.md").read_text("utf-8")
     run_study(graph_of(runs[:1], tmp_path, claim=RAF), None)
     (caveat, *_) = json.loads((tmp_path / "mine" / "tables.json").read_text("utf-8"))["caveats"]
-    assert caveat == "The claim was stated after 1 of the study's runs was finished."
+    assert caveat == "Stated or changed after 1 run had finished: the study's claims and baseline."
 
 
 def test_a_damaged_record_of_the_claim_is_refused_and_kept(runs, tmp_path):
@@ -106,14 +106,10 @@ def test_each_late_change_is_reported():
 
     two = [{"activation": "raf", "against": name} for name in ("swiglu", "relu")]
     changed = [stated(3, claim=RAF, comparisons=two), stated(4, "silu", claim=RAF)]
-    assert late_changes(changed) == [
-        "The claim and the comparisons were stated after 3 of the study's runs were finished.",
-        "The comparisons were withdrawn after 4 of the study's runs were finished.",
-        "The baseline was changed after 4 of the study's runs were finished.",
-    ]
+    assert [*late_changes(changed)] == [(3, ["claims", "comparisons", "baseline"]), (4, ["comparisons", "baseline"])]
     spelled_out = {**RAF, "direction": "lower"}
     same = [stated(0, claim=RAF, comparisons=two), stated(5, claim=spelled_out, comparisons=two[::-1])]
-    assert preregistered_at(Claim(**RAF), same) == same[0].time and late_changes(same) == []
+    assert preregistered_at(Claim(**RAF), same) == same[0].time and not any(late_changes(same))
     runs_removed = [stated(0, claim=RAF), stated(4, claim=HIGHER), stated(0, claim=RAF)]
     assert {preregistered_at(Claim(**RAF), statements) for statements in (changed, runs_removed, [])} == {None}
 
@@ -122,9 +118,8 @@ def test_a_released_record_stays_valid_and_a_models_baseline_counts_but_the_pape
     record = {"time": "2026-03-01T00:00:00Z", "finished": 0, "baseline": "gelu", "claim": RAF}
     released = Statement.model_validate_json(json.dumps(record))
     later = released.model_copy(update={"finished": 3, "claim": Claim(**RAF, paper=-0.02)})
-    assert late_changes([released, later]) == []
-    (sentence,) = late_changes([released, later.model_copy(update={"baselines": {"gpt": "swiglu"}})])
-    assert sentence.startswith("The baseline was changed after 3")
+    assert not any(late_changes([released, later]))
+    assert [*late_changes([released, later.model_copy(update={"baselines": {"gpt": "swiglu"}})])] == [(3, ["baseline"])]
 
 
 def test_each_of_several_claims_has_its_own_family_date_and_verdict(tmp_path):
@@ -142,7 +137,7 @@ def test_each_of_several_claims_has_its_own_family_date_and_verdict(tmp_path):
     alone = stats.ttest_1samp(-0.1 + np.array(NOISE), 0).pvalue
     early, _, late = (claim["findings"][0]["p_value"] for claim in data["claims"])
     assert (early, late) == pytest.approx((alone, 2 * alone))  # the late one is corrected together with mish
-    assert data["caveats"][0] == "The claims were changed after 30 of the study's runs were finished."
+    assert data["caveats"][0] == "Stated or changed after 30 runs had finished: the study's claims."
     for file in ("report.md", "report.html"):
         text = (tmp_path / "mine" / file).read_text("utf-8")
         assert (text.count("Stated on"), text.count(NOT_PREREGISTERED)) == (2, 1)

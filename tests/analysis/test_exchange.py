@@ -49,8 +49,8 @@ def test_the_worth_never_contradicts_the_corrected_verdict():
         gains, *others = rng.normal(0.01, 0.01, (3, 6))
         result, tested = worth(gains, rng.normal(0.15, 0.01, 6), others)
         assert (result.verdict != "not shown") == (tested.verdict in SIGNIFICANT)
-        verdicts.add(result.verdict)
-    assert verdicts >= {"more", "not shown"}
+        verdicts.add(tested.verdict)
+    assert verdicts >= {"better", "not shown"}
 
 
 @pytest.mark.slow
@@ -67,9 +67,7 @@ def test_it_pays_is_rarely_wrong(truth):
         noise = rng.normal(0, 0.01 / math.sqrt(2), (3, 6))
         baseline, shorter, mine = np.array([[loss(1)], [loss(1 / BUDGETS)], [loss(truth)]]) + noise
         result, _ = worth(baseline - mine, shorter - baseline)
-        wrong += (result.verdict == "more" and result.at_least > truth) or (
-            result.verdict == "fewer" and result.at_most < truth
-        )
+        wrong += (result.at_least or 0) > max(1, truth) or (result.at_most or math.inf) < min(1, truth)
         covered += (result.at_least or 0) <= truth <= (result.at_most or math.inf)
     print(f"worth {truth}: wrong advice {wrong / TRIALS:.1%}, interval right {covered / TRIALS:.1%}")
     assert wrong / TRIALS <= 0.055 + 2 * math.sqrt(0.05 * 0.95 / TRIALS) and covered / TRIALS > 0.8
@@ -80,23 +78,14 @@ def test_it_pays_is_rarely_wrong(truth):
     [
         (
             (1.22, 1.15, 1.3),
-            "22% more tokens (95% CI 15% to 30%) to reach mine's loss. "
-            "So mine saves time here if its steps are less than 15% slower.",
+            "needs 1.22× (95% CI 1.15 to 1.30) the tokens to reach mine's loss. "
+            "So mine saves time here if its steps take less than 1.15× as long.",
         ),
-        (
-            (1.45, 1.31, None),
-            "The baseline needs at least 31% more tokens to reach mine's loss. "
-            "So mine saves time here if its steps are less than 31% slower.",
-        ),
-        (
-            (0.88, 0.84, 0.92),
-            "12% fewer tokens (95% CI 8% to 16%) to reach mine's loss. "
-            "So mine saves time here only if its steps take at least 8% less time.",
-        ),
-        ((None, None, 2 / 3), "at least 33% fewer tokens"),
-        ((1.02, 0.996, 1.06), "between 0.4% fewer and 6% more tokens (95% CI) to reach mine's loss."),
-        ((1.2, 0.9, None), "The runs cannot show how many tokens the baseline needs to reach mine's loss."),
+        ((1.45, 1.31, None), "So mine saves time here if its steps take less than 1.31× as long."),
+        ((None, None, 2 / 3), "needs at most 0.67× the tokens to reach mine's loss."),
+        ((1.02, 0.99, 1.06), "needs 1.02× (95% CI 0.99 to 1.06) the tokens to reach mine's loss."),
+        ((), "the runs cannot show how many tokens the baseline needs to reach mine's loss."),
     ],
 )
 def test_the_sentence_takes_the_cautious_end_for_its_advice(figures, words):
-    assert words in worth_sentence("mine", Worth(*figures))
+    assert worth_sentence("mine", Worth(*figures), None).endswith(words)

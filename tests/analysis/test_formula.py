@@ -13,7 +13,7 @@ import actbench
 from actbench.activations import Activation, available, create, get, has_coefficients
 from actbench.activations.base import Scale
 from actbench.activations.plain_code import body_of
-from actbench.analysis.formula.learned import Learned, disagreement
+from actbench.analysis.formula.learned import Learned
 from actbench.analysis.formula.simple import fit_families
 from actbench.config import load_recipe
 from actbench.report.formula import TRY_LAYERS
@@ -87,12 +87,6 @@ def test_the_fit_follows_the_inputs_that_the_layer_gets():
     assert near_zero.family == "cubic" and near_zero.error < 1e-3 and wide.error > 0.1
 
 
-def test_the_disagreement_is_the_spread_of_the_runs_over_that_of_the_function():
-    runs = [[layer(lambda x, gain=gain: gain * x, ROWS)] for gain in (0.9, 1.0, 1.1)]
-    assert disagreement(runs) == {"layers.0": pytest.approx(0.1, rel=0.01)}
-    assert disagreement(runs[:1]) is None and disagreement([runs[0], runs[1] * 2]) is None
-
-
 @pytest.fixture
 def trained(tiny_recipe, write):
     """Trains a decoder of two layers for a few steps."""
@@ -105,7 +99,7 @@ def trained(tiny_recipe, write):
 def test_exact_equals_the_first_runs_layers_and_the_last_line_trains(trained, name, monkeypatch):
     first, second = (trained(f"{{name: {name}}}", f"seed={seed}") for seed in (3, 7))
     done = command("activations", "formula", first, second, "-o", "found.py", "--figure", "fits.svg")
-    assert "standard deviation is" in done.stdout and Path("fits.svg").exists()
+    assert Path("fits.svg").exists()
     assert "import actbench" not in Path("found.py").read_text()
     exact = runpy.run_path("found.py")["exact"]
     model, _ = actbench.load(first)
@@ -138,7 +132,7 @@ def test_what_cannot_be_done_gets_one_line(trained, write):
     said = formula(by_channel)
     assert "no `exact`: the coefficients differ by channel" in said and "found.py:exact" not in said
     said = formula(deeper, raf)
-    assert "different numbers of layers" in said and said.count("--set model.n_layers=3") == 1
+    assert said.count("--set model.n_layers=3") == 1
     assert "would be lost" in formula(raf, "-o", write("x = 1\n", "mine.py"), check=2)
     edited = write(Path("found.py").read_text().replace("return", "return 2 *"), "found.py").read_text()
     assert "would be lost" in formula(raf, "--figure", "fits.svg", check=2)

@@ -107,7 +107,7 @@ def test_a_size_without_a_verdict_leaves_no_slope_and_is_not_drawn(runs, tmp_pat
     assert trend_sentences(trends)[0].endswith("the comparison in large has no verdict.")
     assert not scaling_table(trends).rows
     plot_scaling(trends, tmp_path / "unwritten.svg")
-    assert list(panels[0].lines[-1].get_xdata()) == [100_000, 400_000]
+    assert list(panels[0].lines[-1].get_xdata()) == [0.1, 0.4]
 
 
 def test_another_setup_is_a_series_of_its_own(runs, tmp_path):
@@ -136,9 +136,9 @@ def test_plot_scaling_draws_each_difference_with_its_interval(runs, tmp_path, mo
     facts = json.loads(command(*words).stdout)
     (row,), (panel,) = facts["scaling"], panels
     assert row["slope"]["mean"] == pytest.approx(SLOPE) and f"{SLOPE:+.4f}" in facts["sentences"][0]
-    assert list(panel.get_xticks()) == list(panel.lines[-1].get_xdata()) == list(SIZES.values())
+    assert list(panel.get_xticks()) == list(panel.lines[-1].get_xdata()) == [size / 1e6 for size in SIZES.values()]
     assert panel.lines[-1].get_ydata() == pytest.approx([-0.1, -0.06, -0.02], abs=1e-3)
-    bars = [bar.get_segments()[0][:, 1].tolist() for bar in panel.collections]
+    bars = [bar[:, 1].tolist() for bar in panel.collections[0].get_segments()]
     assert bars == [size["interval"] for size in row["sizes"]]
     (reverse,) = json.loads(command(*words, "--baseline", "raf").stdout)["scaling"]
     assert reverse["slope"]["mean"] == pytest.approx(-SLOPE)

@@ -8,7 +8,7 @@ import pytest
 from scipy import stats
 
 from actbench.analysis.compare import compare
-from actbench.analysis.estimates import holm
+from actbench.analysis.estimates import Estimate, holm_corrected
 from actbench.analysis.rows import Comparison, Observation
 from actbench.analysis.statistics import power, sd_interval, seeds_needed
 from support.paths import ROOT
@@ -70,9 +70,12 @@ def test_the_manual_shows_the_simulated_coverage():
 
 def test_holm_by_hand():
     """4 x 0.005; 3 x 0.01; 2 x 0.03; 1 x 0.04, which may not fall below its smaller neighbour's 0.06."""
-    adjusted = holm([0.01, 0.04, None, 0.03, 0.005])
-    assert adjusted == [pytest.approx(x) if x else None for x in (0.03, 0.06, 0, 0.06, 0.02)]
-    assert holm([None, 0.04]) == [None, 0.04] and holm([0.9, 0.8]) == [1.0, 1.0]
+
+    def holm(*p_values):
+        return [p for p, _ in holm_corrected([Estimate(stats.t.isf(p / 2, 5), 1.0, 5) for p in p_values])]
+
+    assert holm(0.01, 0.04, 0.03, 0.005) == pytest.approx([0.03, 0.06, 0.06, 0.02])
+    assert holm(0.01, 0.01) == pytest.approx([0.02, 0.02]) and holm(0.9, 0.8) == [1.0, 1.0]
 
 
 def test_power_and_the_seeds_that_an_effect_needs():

@@ -5,11 +5,9 @@ import json
 import pytest
 from scipy import stats
 
-from actbench.analysis.results import compare_runs
 from actbench.analysis.two_runs import side_by_side
 from actbench.cli.options import find_runs
 from actbench.config.reading.resolve import read_recorded
-from actbench.report.caveats import caveats
 from support import fake_runs
 from support.commands import command
 from support.fake_runs import finetune, pretrain
@@ -21,7 +19,7 @@ def test_a_pair_differs_in_the_activation_alone(tmp_path):
     newer.info["recipe"] = read_recorded(newer.info["recipe"], "").model_dump(mode="json")  # with all defaults
     result = side_by_side(older, newer)
     assert result["pair"] and result["recipe"] == [{"key": "model.activation.name", "a": "gelu", "b": "raf"}]
-    assert len(result["validation"]) == 10 and "the same run twice" in refusal(side_by_side, older, older)
+    assert result["why"] == "a pair: raf against gelu" and "the same run twice" in refusal(side_by_side, older, older)
     tuned = side_by_side(finetune(tmp_path, older, score=0.5), finetune(tmp_path, newer, score=0.75))
     assert tuned["pair"] and {r["key"]: r["difference"] for r in tuned["results"]}["scores.dev.accuracy"] == 0.25
 
@@ -35,29 +33,11 @@ def test_the_reason_why_runs_are_no_pair(tmp_path):
     ):
         result = side_by_side(pretrain(tmp_path), pretrain(tmp_path, **other))
         assert (result["pair"], result["why"]) == (False, f"not a pair: {why}")
-    runs = [pretrain(tmp_path, activation, seed=2) for activation in ("relu", "gelu", "raf")]
-    for run in runs:
-        run.info["recipe"]["model"]["ffn_in_std"] = "as_released"
-    assert "initialised at different scales, as in RAFT's code" in side_by_side(*runs[1:])["why"]
-    assert side_by_side(*runs[:2])["pair"]
-    assert any(
-        sentence.startswith("bert-nano: the feed-forward input weights")
-        for sentence in caveats(compare_runs(runs, "gelu"))
-    )
-
-
-def test_a_budget_in_minutes_is_named_as_a_second_difference(tmp_path):
-    runs = [pretrain(tmp_path, activation, recipe={"budget": {"minutes": 1.0}}) for activation in ("gelu", "raf")]
-    assert "a pair by time" in side_by_side(*runs)["why"] and "the budget is in minutes" in " ".join(
-        caveats(compare_runs(runs, "gelu"))
-    )
-    tuned = (finetune(tmp_path, runs[0], settings={"tune": mode}) for mode in ("full", "bitfit"))
-    assert side_by_side(*tuned)["why"] == "a pair: they differ in what is tuned alone"
 
 
 def test_the_rate_of_the_coefficients_is_not_called_another_activation(tmp_path):
     tuned = (finetune(tmp_path, pretrain(tmp_path, "raf"), settings={"activation_lr": lr}) for lr in (1e-4, 1e-2))
-    assert side_by_side(*tuned)["why"] == "a pair: they differ in how the activation's coefficients are fine-tuned"
+    assert side_by_side(*tuned)["why"] == "a pair: raf (activation_lr=0.01) against raf (activation_lr=0.0001)"
 
 
 def test_a_run_of_the_same_id_in_another_folder_is_not_dropped_silently(tmp_path, capsys):

@@ -22,11 +22,12 @@ def shown(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     laid_out = []
 
-    def record(headers, rows, *more, lay_out=layout.panels):
+    def record(headers, rows, *more, lay_out=layout.aligned):
         laid_out.append([headers, *rows])
         return lay_out(headers, laid_out[-1][1:], *more)
 
-    monkeypatch.setattr(layout, "panels", record)
+    for module in ("report.tables.table", "cli.output", "cli.study"):
+        monkeypatch.setattr(f"actbench.{module}.aligned", record)
 
     def show(*words):
         laid_out.clear()

@@ -11,7 +11,7 @@ from actbench.cli.analyze import rank
 from actbench.evaluation.inspection.measurements import LIMIT, activity, plan_analysis, similarity
 from actbench.evaluation.inspection.weight_rank import matrix_ranks, model_ranks
 from actbench.nn.build import build
-from actbench.report.inspection import rank_history, rank_history_table
+from actbench.report.inspection import rank_history
 from actbench.store import FINDINGS, Run, list_runs
 from support import fake_runs
 from support.checkpoints import reference, save
@@ -136,10 +136,11 @@ def test_similarity_is_reported_for_each_layers_input_and_output(decoder, tmp_pa
     assert sorted(path.name for path in tmp_path.glob("*.svg")) == ["s-adjacent.svg", "s.svg"]
 
 
-def test_logged_ranks_leave_the_weights_unchanged_and_are_tabulated(tiny_recipe):
+def test_logged_ranks_leave_the_weights_unchanged_and_are_read_back(tiny_recipe):
     a, b = (train(tiny_recipe("gpt", budget={"steps": 2}, logging={"ranks": on}), runs=str(on)) for on in (False, True))
     assert a.id == b.id and a.file("model.safetensors").read_bytes() == b.file("model.safetensors").read_bytes()
-    assert rank_history_table(rank_history([b])).rows[-1].cells[:5] == (b.id, "2", "2", "out", "32")
+    last = rank_history([b])[-1]
+    assert [last[key] for key in ("run", "step", "layer", "matrix", "full_rank")] == [b.id, 2, "layers.1", "out", 32]
 
 
 def test_runs_and_formats_that_cannot_be_analysed_are_refused(tmp_path):

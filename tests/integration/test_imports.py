@@ -57,7 +57,7 @@ def test_a_package_imports_only_from_those_below_it():
         assert top != "actbench" or not below or below[0] in allowed, place
 
 
-DECIDING = {"verdict_on", "on_claim", "lies_within", "why_no_verdict", "holm", "holm_corrected", "paired", "welch"}
+DECIDING = {"verdict_on", "on_claim", "lies_within", "why_no_verdict", "holm_corrected", "paired", "welch"}
 
 
 def test_only_the_analysis_tests_corrects_and_decides():

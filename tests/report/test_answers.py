@@ -128,14 +128,6 @@ def test_a_gate_with_its_baselines_very_losses_is_said_never_to_reach_its_bound(
         assert [note.split()[0] for note in table.notes if "never reached" in note] == ["bounded_swiglu"]
 
 
-def test_a_caveat_names_the_functions_whose_outputs_alone_were_matched(tmp_path):
-    runs = [fake_runs.pretrain(tmp_path, name, layers=1) for name in ("poly_relu", "silu")]
-    for run, k in zip(runs, (1.0, 1.7), strict=True):
-        run.info["recipe"]["model"]["activation_scale"] = "matched"
-        run.info["recipe"]["model"]["activation"]["matched_scale"] = {"input": k, "output": 0.5}
-    assert "rescaled only the outputs of poly_relu. " in caveats_on(runs)
-
-
 def test_without_a_loss_or_a_mean_the_report_opens_with_its_only_task(tmp_path):
     runs = [fake_runs.finetune(tmp_path, parent) for parent in pairs(tmp_path, seeds=2)]
     (sentence,) = answers(compare_runs(runs, "gelu"))

@@ -13,7 +13,6 @@ from actbench.analysis.plan import PlannedComparison
 from actbench.analysis.results import compare_runs
 from actbench.analysis.suites import GLUE_TASKS, SQUAD_TASKS
 from actbench.data.tasks import glue, squad
-from actbench.report.caveats import caveats
 from actbench.report.tables.by_task import suite_tables
 from actbench.study import load_study
 from support import fake_runs
@@ -166,13 +165,12 @@ def test_an_activation_that_lacks_a_task_has_no_mean(tmp_path):
     assert table.rows[1].cells == ("silu", "–", "51.0", "–", "–", "too few seeds")
 
 
-def test_shared_draws_are_named_beside_the_table_and_in_the_caveats(tmp_path):
+def test_shared_draws_are_named_beside_the_table(tmp_path):
     runs = []
     for parent in fake_runs.pairs(tmp_path, seeds=2, layers=1, steps=5):
         runs += tuned(parent, {"cola": 10, "rte": 50})
-    results = compare_runs(runs, "gelu")
-    for notes in (suite_tables(results)[0].notes, caveats(results)):
-        assert "The pairs share 1 random subset of 100 training examples" in " ".join(notes)
+    (table,) = suite_tables(compare_runs(runs, "gelu"))
+    assert "The pairs share 1 random subset of 100 training examples" in " ".join(table.notes)
 
 
 def test_the_note_on_correction_names_the_row_that_is_tested_alone(tmp_path):
@@ -215,6 +213,20 @@ def test_a_failed_run_takes_its_pair_out_of_the_difference(runs):
     silu, notes = table.rows[2].values, " ".join(table.notes)
     assert silu["difference"]["mean"] == pytest.approx(GAINS[1:].mean()) and silu["verdict"] == "runs failed"
     assert "Δ excludes 1 unpaired run with silu, so it may not equal" in notes
+
+
+@pytest.mark.parametrize("tasks", [{"cola": 10, "rte": 50}, {"cola": 10, "sst2": 30, "rte": 50}])
+def test_a_control_stays_a_row_if_a_task_has_failed_for_every_activation(tasks, tmp_path):
+    runs = []
+    for seed, gain in enumerate(GAINS):
+        for activation, plus in (("gelu", 0), ("silu", gain)):
+            cola, *others = tuned(model(tmp_path, activation, seed), tasks, plus)
+            runs += [fake_runs.failed_copy(cola), *others]
+        runs += tuned(model(tmp_path, "gelu", seed, steps=1, name="untrained"), tasks, -gain)
+    (table,) = suite_tables(compare_runs(runs, "gelu"))
+    control = table.rows[-1].values
+    assert (control["activation"], control["verdict"], control["difference"]["dropped"]) == ("untrained", "worse", 0)
+    assert control["difference"]["mean"] == pytest.approx(-GAINS.mean())
 
 
 def published_finetunings(folder, study, seeds):

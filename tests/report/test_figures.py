@@ -24,7 +24,6 @@ from support import fake_runs
 from support.commands import command
 from support.faults import full_disk, refusal
 from support.figures import collected, words
-from support.rows import family_of
 
 
 @pytest.fixture
@@ -216,14 +215,6 @@ def test_a_users_matplotlibrc_applies(run, tmp_path, actbench):
     plot_curves([run], tmp_path / "usual.svg")
     own, usual = ((tmp_path / name).read_text(encoding="utf-8") for name in ("own.svg", "usual.svg"))
     assert all(word in own and word not in usual for word in ("#abcdef", "DejaVu Serif"))
-
-
-def test_an_interval_that_is_cut_off_ends_in_an_arrow(tmp_path, monkeypatch):
-    drawn = collected(monkeypatch, "figures.differences")
-    plot_differences(family_of([-0.01, -0.011], [-0.01, -0.012], [-1.0, 1.2]), tmp_path / "d.svg")
-    left, right = drawn[0].get_xlim()
-    arrows = [(line.get_marker(), *line.get_xydata()[0]) for line in drawn[0].lines if line.get_marker() in ("<", ">")]
-    assert arrows == [("<", left, 3), (">", right, 3)]
 
 
 @pytest.mark.parametrize(

@@ -72,11 +72,11 @@ def test_the_main_table_has_a_row_for_each_activation_and_the_models_from_the_sm
     table = main_table(compare_runs(runs, "gelu", chosen=RATE))
     gelu, raf, *_ = (row.cells for row in table.rows)
     low, high = stats.ttest_1samp(np.array(NOISE) - 0.1, 0).confidence_interval()
-    milliseconds = f"{1000 * runs[0].recipe.tokens_per_step / 13_000:.0f}"
-    assert gelu == ("the-bert", "gelu", "0.43 M", "6", "5.000", "baseline", NOTHING, "0.001", milliseconds)
-    assert raf[4:] == ("4.900", f"−0.100 [−{-low:.3f}, −{-high:.3f}]", "better", "0.002", milliseconds)
-    assert re.findall(r"\\textbf\{([\d.]+)\}", table.to_latex()) == ["4.900", "5.000"]
-    assert re.findall(r"\*\*([\d.]+)\*\*", table.to_markdown()) == ["4.900", "5.000"]
+    milliseconds = f"{1000 * runs[0].recipe.tokens_per_step / 13_000:.1f}"
+    assert gelu == ("the-bert", "gelu", "0.43 M", "6", "5.0000", "baseline", NOTHING, "0.001", milliseconds)
+    assert raf[4:] == ("4.9002", f"−0.0998 [−{-low:.4f}, −{-high:.4f}]", "better", "0.002", milliseconds)
+    assert re.findall(r"\\textbf\{([\d.]+)\}", table.to_latex()) == ["4.9002", "5.0000"]
+    assert re.findall(r"\*\*([\d.]+)\*\*", table.to_markdown()) == ["4.9002", "5.0000"]
     rows = list(csv.DictReader(table.to_csv().splitlines()))
     assert [row["verdict"] for row in rows] == ["", "better", "", "worse"]
 
@@ -85,14 +85,6 @@ def test_the_main_table_has_no_time_per_step_if_only_some_runs_were_compiled(tmp
     runs = fake_runs.pairs(tmp_path, **SMALL)
     runs[-1].info["hardware"]["compiled"] = not runs[0].info["hardware"]["compiled"]
     assert {row.cells[-1] for row in main_table(compare_runs(runs, "gelu")).rows} == {NOTHING}
-
-
-@pytest.mark.parametrize(("noise", "loss"), [(0.1, "5.1235"), (1, "5.123"), (2, "5.12"), (20, "5.1")])
-def test_the_digits_follow_the_width_of_the_interval(tmp_path, noise, loss):
-    """The interval is 0.022 times the `noise` wide."""
-    losses = {"gelu": [5.12346] * 6, "relu": [5.0 + noise * each for each in NOISE]}
-    gelu, relu = main_table(compare_runs(fake_runs.over_seeds(tmp_path, losses, **SMALL), "gelu")).rows
-    assert gelu.cells[4] == loss and list(map(len, re.findall(r"\d\.\d+", relu.cells[5]))) == [len(loss)] * 3
 
 
 def test_the_main_table_gives_survivors_no_verdict_and_no_bold_face(tmp_path):
@@ -153,13 +145,6 @@ def test_the_methods_have_the_values_of_the_runs(runs, grids):
         assert "parabola" not in text and "extrapolated" not in text
     untuned = methods(compare_runs(runs, "gelu", chosen=RATE)).to_markdown()
     assert "0.001 (GELU) and 0.002 (RAF)" in untuned and "grid" not in untuned
-
-
-def test_the_methods_quote_a_users_function_from_the_runs_copy(tmp_path):
-    code = 'def my_act(x):\n    """Mine."""\n    return x * x.abs() ** 0.5\n'
-    run = fake_runs.pretrain(tmp_path, f"{fake_runs.OWN}:my_act", copy_of_own=code)
-    paragraph = methods(compare_runs([run], "gelu"))
-    assert "`x * x.abs() ** 0.5`" in paragraph.to_markdown() and r"my\_act" in paragraph.to_latex()
 
 
 DECLARING = """from actbench.activations import Activation

@@ -96,9 +96,9 @@ def test_a_trial_on_few_items_leaves_the_mean_of_the_whole_evaluation(tmp_path):
     trials = [("piqa", 3, 0.0), ("sciq", 3, 1.0), ("boolq", 3, 1.0)]  # the last has only its trial
     for task, items, score in (*trials, ("piqa", 180, 0.5), ("sciq", 100, 0.7)):
         runs.append(fake_runs.zero_shot(tmp_path, parent, task, score, items=items))
-        runs[-1].info["data"] |= {"hash": f"{task}{items}", "subset": items < 180}
-    whole, trial = suite_tables(compare_runs(runs, "gelu"))
-    assert whole.rows[0].cells == ("gelu", "50.0", "70.0", "60.0") and "only 3 items" in trial.title
+        runs[-1].info["data"] |= {"hash": f"{task}{items}", "subset": items == 3}
+    trial, whole = suite_tables(compare_runs(runs, "gelu"))
+    assert whole.rows[0].cells == ("gelu", "50.0", "70.0", "60.0") and "items 3" in trial.title
 
 
 def test_a_report_says_what_a_decoders_tokenizer_drops(tmp_path):

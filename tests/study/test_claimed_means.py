@@ -59,7 +59,7 @@ def test_other_tasks_change_the_claim_and_their_order_does_not(tuned, tmp_path):
     report = report_on(tuned, TASKS[::-1], tmp_path)
     assert "**Supported.**" in report and IN_ADVANCE in report
     report = report_on(tuned, TASKS[:2], tmp_path)
-    assert "claim was changed after" in report and "No record says" in report and IN_ADVANCE not in report
+    assert "No record says" in report and IN_ADVANCE not in report
 
 
 @pytest.mark.parametrize("has_failed", [True, False], ids=["failed", "not begun"])

@@ -12,7 +12,7 @@ import pytest
 import actbench
 from actbench.analysis.exchange import StepTimes, Worth, effective_speed_up
 from actbench.analysis.results import compare_runs
-from actbench.report.tokens import speed_up_cell
+from actbench.report.tokens import times as times_in_words
 from actbench.store import Run, environment
 from actbench.study import load_study
 from actbench.study.launchers.local import LocalLauncher
@@ -20,7 +20,7 @@ from actbench.study.selection import select
 from support import fake_runs
 from support.faults import refusal
 from support.rows import screen
-from support.studies import Here, carry_out, experiment, planned
+from support.studies import Here, MadeUp, carry_out, experiment, planned
 
 LEARNS = {"model": {"n_layers": 1}, "budget": {"steps": 6}, "optimizer": {"lr": 1e-2}}
 
@@ -73,10 +73,24 @@ def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_pat
     summary = actbench.try_activations("raf", against="gelu", recipe=recipe, folder=tmp_path / "runs")
     text = " ".join(str(summary).split())
     assert text.index("baseline needs") < text.index("to reach raf's loss") < text.rindex(summary.advice[0][:20])
-    assert "baseline needs" in summary.to_markdown() and "baseline needs" in summary._repr_html_()
+    assert "baseline needs" in summary.to_markdown() == summary._repr_markdown_()
     gelu, raf = summary.facts()["results"]
     assert gelu["worth"] is None and raf["worth"]["at_least"] < raf["worth"]["tokens_ratio"] < raf["worth"]["at_most"]
     assert summary.to_frame()["worth.tokens_ratio"][1] == summary.results[1].worth.ratio
+
+
+@pytest.mark.slow
+def test_a_thorough_trial_gives_the_worth_in_each_setting(tiny_recipe, tmp_path, monkeypatch):
+    def loss(recipe):
+        gain = (0.05 + fake_runs.NOISE[recipe.seed % 6]) * (recipe.model.activation.name == "raf")
+        return 5 - gain + 0.2 * recipe.name.endswith("-shorter") + math.log(recipe.optimizer.lr / 1e-3) ** 2
+
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, *_: MadeUp(runs, loss))
+    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.trial.stages.seconds_of_step", lambda *arguments: 1.0)
+    recipe = tiny_recipe("gpt", budget={"steps": 3}, optimizer={"lr": 1e-3})
+    summary = actbench.try_activations("raf", against="gelu", recipe=recipe, thorough=True, folder=tmp_path / "runs")
+    assert [result.worth.ratio for result in summary.results[1::2]] == pytest.approx([1.5**0.25] * 4, rel=0.01)
 
 
 @pytest.mark.slow
@@ -113,4 +127,4 @@ def test_the_effective_speed_up_is_the_ratio_of_tokens_times_that_of_throughputs
     with mock.patch("actbench.analysis.exchange.token_equivalent", return_value=worth):
         speed_up = effective_speed_up(comparison, {}, [times])
         assert effective_speed_up(comparison, {}, [replace(times, run="another")]) is None
-    assert (speed_up and speed_up_cell(speed_up)) == expected
+    assert (speed_up and times_in_words(speed_up)) == expected

@@ -10,7 +10,6 @@ import pytest
 
 from actbench.cli.study import _print_outcome
 from actbench.report.evidence import our_evidence
-from actbench.report.figures.evidence import ORANGE, plot_evidence
 from actbench.report.numbers import millions, with_interval
 from actbench.study import Graph, load_study, run_study
 from actbench.study.node import Node
@@ -86,15 +85,10 @@ def test_a_models_differences_come_with_its_last_run(job):
     assert [row.values["difference"]["interval"] for row in first.rows] == [final.interval]
 
 
-def test_the_ending_says_how_much_of_the_early_lead_is_left_and_doubts_only_the_others(job):
+def test_the_ending_has_the_early_and_the_late_difference(job):
     ending = screen(job.outcome.results)
-    measured = (
-        "In the 10-step runs, raf's loss is 0.040 nats lower than gelu's. "
-        "After the 40 steps of bert-findings, 5% of that gain remains (95% CI −32% to 25%)."
-    )
-    assert ending.count(measured) == 1 and measured in ending.partition("Your runs beside")[2]
-    assert "Measured after 20 steps of gpt-findings (0.43 M parameters). An early gain may fade" in ending
-    assert "of that gain remains" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
+    assert re.search(r"bert-first-look +raf +gelu +−0.0398.* early result", ending)
+    assert re.search(r"bert-findings +raf +gelu +−0.00.* inconclusive", ending)
 
 
 def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_ours(job, capsys, monkeypatch):
@@ -105,21 +99,12 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
     assert max(map(len, lines)) <= 80
     assert "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported" in screen
     assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted Your runs beside ours" in screen
-    assert "Measured after 20 steps of gpt-findings (0.43 M parameters). An early gain may fade" in screen
+    assert "and 20 steps of gpt-findings (0.43 M parameters). An early gain may fade" in screen
     assert "PolyReLU−SwiGLU +0.030 [+0.019, +0.041]" in screen
     assert screen.count("RAF−GELU") == 1 and "RAF−GELU −0.002 [−0.013, +0.009]" in screen
     largest = next(each.models[-1] for each in our_evidence() if each.activation == "poly_relu")
     size, difference = millions(largest.parameters), with_interval(largest.mean, largest.interval, 3, "+")
     assert largest.interval[0] > 0 and f"PolyReLU is worse at {size} parameters ({difference} nats)" in screen
-
-
-@pytest.mark.slow
-def test_the_report_has_the_figure_with_the_readers_runs_in_it(job, tmp_path):
-    assert "Your runs among ours" in (job.report / "report.html").read_text("utf-8")
-    for name, comparisons in {"ours": (), "yours": job.outcome.results.pretraining}.items():
-        plot_evidence(our_evidence(), comparisons, tmp_path / f"{name}.svg")
-    ours, yours = ((tmp_path / f"{name}.svg").read_text().count(f"fill: {ORANGE}") for name in ("ours", "yours"))
-    assert (ours, yours) == (0, 4 + 1), "a star for each comparison, and one in the legend"
 
 
 SHAPES = {"text": "They differ.", "activation": "raf", "about": "shapes"}

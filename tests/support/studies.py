@@ -5,7 +5,8 @@ from pathlib import Path
 
 from actbench.messages import sent_to
 from actbench.study import open_study, run_study
-from actbench.study.tasks import TaskResult, perform
+from actbench.study.tasks import TaskResult, perform, plan_run
+from support import fake_runs
 
 
 def experiment(recipe="bert.yaml", activations=("gelu", "raf"), seeds=(0,), **more):
@@ -44,6 +45,19 @@ class Here:
 
     def stop(self, signal_number):
         pass
+
+
+class MadeUp(Here):
+    """A launcher that trains nothing. It finishes each run with `loss_of(recipe)`, and then passes it to `edit`."""
+
+    def __init__(self, runs, loss_of, edit=lambda run: None):
+        super().__init__(runs)
+        self.loss_of, self.edit = loss_of, edit
+
+    def outcome(self, job):
+        recipe = self.tasks[job].recipe
+        self.edit(fake_runs.finish(plan_run(recipe, self.runs), self.loss_of(recipe)))
+        return TaskResult()
 
 
 class CopyingLauncher:

@@ -76,7 +76,7 @@ def test_runs_that_continue_one_parent_with_different_activations_are_a_pair(dec
     path = tiny_recipe("gpt", budget={"steps": 1})
     recipes = (warm_start_recipe(path, changes, decoder) for changes in ([], ["model.activation.name=relu"]))
     runs = [pretrain(plan(recipe, tmp_path / "runs"), resume=False) for recipe in recipes]
-    assert side_by_side(*runs)["why"] == "a pair: they differ in the activation alone"
+    assert side_by_side(*runs)["pair"]
 
 
 def test_a_further_trained_run_is_archived_with_its_parent_and_measured_without_it(decoder, tiny_recipe, tmp_path):

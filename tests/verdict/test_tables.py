@@ -61,12 +61,6 @@ def test_a_failed_row_is_no_result_and_prevents_a_verdict(judge, more, failure):
     assert f"mine {failure} on 1 of 4 seeds" in facts["advice"][0] and "wild diverged" in facts["advice"][1]
 
 
-def test_a_row_that_is_rounded_more_than_the_others_is_named(judge):
-    facts, _ = judge("variant,val_loss", "{variant},{loss}", "mine,3.28")
-    (note,) = [note for note in facts["notes"] if note.startswith("Note")]
-    assert "runs.csv:8" in note
-
-
 @pytest.mark.parametrize(("n_unmatched", "test", "n_used"), [(2, "paired", 3), (8, "welch", 11)])
 def test_most_runs_are_not_given_up_for_a_few_pairs(judge, n_unmatched, test, n_used):
     more = [f"relu2,1{seed},3.281{seed}" for seed in range(n_unmatched)]

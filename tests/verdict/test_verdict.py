@@ -138,7 +138,7 @@ def test_a_run_that_would_distort_the_mean_is_left_out_and_named(text, reason):
     ("name", "text", "note", "loss"),
     [
         ("seed2.txt", log(7.5), "either may", 7.5),
-        ("seed2.txt", log(3.3) + "step:2000 val_loss:3.4\n", "the last counts", 3.4),
+        ("seed2.txt", log(3.3) + "step:2000 val_loss:3.4\n", "at step 2,000", 3.4),
         ("seed2.txt", "step:1900/2000 val_loss:3.3\nstopping_early: time is up\n", "the budgets are unequal", 3.3),
         ("seed2.txt", "step 0 val_loss 9.25\nstep 2000 val_loss 3.25", "at step 2,000", 3.25),
         ("seed2.txt", log(3.3, NANOGPT) + "iter 2100: loss 3.1\n", "trained on to step 2,100", 3.3),
@@ -338,7 +338,7 @@ def test_a_verdict_and_its_figure_need_no_torch():
     [
         ("log.txt", "", "step {} val_loss 3.25 time 5ms {}\n", ""),
         ("metrics.csv", "step,val_loss,note\n", "{},3.25,{}\n", ""),
-        ("trainer_state.json", '{"log_history": [', '{{"step": {}, "eval_loss": 3.25, "note": "{}"}},', "{}]}"),
+        ("log.jsonl", "", '{{"step": {}, "eval_loss": 3.25, "note": "{}"}}\n', '{"step": 1'),
     ],
 )
 def test_memory_does_not_grow_with_a_log(name, head, line, tail):

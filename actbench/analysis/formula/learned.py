@@ -78,19 +78,3 @@ def _is_linear_in_value(layer: Learned) -> bool:
     gate, value = layer.rows, layer.rows.flip(-1)
     with_unit_value = layer.module(gate.clone(), torch.ones_like(value))
     return torch.allclose(layer.module(gate.clone(), value.clone()), with_unit_value * value, rtol=1e-3, atol=1e-5)
-
-
-def disagreement(by_run: Sequence[Sequence[Learned]]) -> dict[str, float] | None:
-    """Returns, for each layer, how much the runs' functions deviate from their mean function.
-
-    The deviation is a `relative_error`, on the inputs of all runs. Returns None for a single run, and for runs with
-    different layers.
-    """
-    if len(by_run) < 2 or len({tuple(layer.slot for layer in layers) for layers in by_run}) > 1:
-        return None
-    by_slot = {}
-    for of_runs in zip(*by_run, strict=True):
-        x = torch.cat([layer.x for layer in of_runs])
-        values = torch.stack([layer.at(x) for layer in of_runs])  # (runs, points)
-        by_slot[of_runs[0].slot] = float(values.var(0).mean().sqrt() / values.mean(0).std())
-    return by_slot

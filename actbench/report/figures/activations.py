@@ -61,18 +61,11 @@ def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str
 def plot_by_model(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
     """Draws one panel per model and one line per layer, darker for later layers.
 
+    Each panel has its own y axis, because on a shared axis a cubic function would make the other curves look flat.
     Raises BadInput if no model has one of the `slots`.
     """
-    save(line_figure(_model_panels(models, chosen_slots(models, slots))), path)
-
-
-def plot_shapes(models: Sequence[ModelCurves], path: Path) -> None:
-    """Like `plot_by_model`, but with two panels per row.
-
-    Each panel has its own y axis, because on a shared axis a cubic function would make the other curves look flat.
-    """
-    slots = chosen_slots(models, None)
-    save(line_figure([panel for model in models for panel in _model_panels([model], slots)], per_row=2), path)
+    slots = chosen_slots(models, slots)
+    save(line_figure([panel for model in models for panel in _model_panels([model], slots)]), path)
 
 
 def plot_over_training(
@@ -201,12 +194,12 @@ def _by_layer(
 def _model_panels(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[LinePanel]:
     layers = _layers(slots)
     colour_of = dict(zip(layers, progress_colours(len(layers)), strict=True))
-    ylim = _y_limits(models, slots)[(layers or slots)[0]]
     panels = []
     for model in models:
         present = [slot for slot in slots if slot in model.slots]
         curves = [(panel_title(slot), colour_of.get(slot, MUTED), model.slots[slot]) for slot in present]
         if curves:
+            ylim = _y_range(models, _layers(present) or present)
             panels.append(_panel(model.label, curves, initial_label(models), ylim))
     return panels
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from statistics import median
 from typing import NamedTuple
 
 from matplotlib.axes import Axes
@@ -18,7 +17,6 @@ from actbench.report.numbers import significant
 from actbench.report.quantities import measured, wording_of
 from actbench.report.spelling import spelled
 
-MAX_AXIS_RATIO = 3.0  # error bars are clipped at this multiple of the median interval's extent from zero
 SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # by unit, so that tiny differences look tiny
 MAX_LABEL = 14  # the longest row label, in characters, that fits a one-column figure
 
@@ -74,19 +72,13 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
 
 
 def _draw_intervals(axes: Axes, dots: Sequence[Dot], colour_of: Mapping[str, str], shortest: float) -> None:
-    """Draws differences with error bars. An interval far wider than the others ends in an arrow at the edge."""
-    extents = [max(map(abs, dot.interval)) for dot in dots if any(dot.interval)] or [0.0]
-    farthest_dot = max(abs(dot.mean) for dot in dots)
-    farthest_bar = min(max(extents), MAX_AXIS_RATIO * median(extents))
-    limit = 1.08 * max(shortest, farthest_dot, farthest_bar)
+    """Draws differences with error bars, on an axis that is symmetric around zero."""
+    limit = 1.08 * max(shortest, *(abs(end) for dot in dots for end in dot.interval))
     axes.axvline(0.0, color=MUTED, linewidth=0.9)
     for y, (label, mean, (low, high), filled, text) in enumerate(dots):
         colour, errors = colour_of[label], [[mean - low], [high - mean]]
         fill = colour if filled else "white"
         axes.errorbar(mean, y, xerr=errors, color=colour, marker="o", markersize=5.5, capsize=2.5, markerfacecolor=fill)
-        for end, edge, arrow in ((-low, -limit, "<"), (high, limit, ">")):
-            if end > limit:
-                axes.plot(edge, y, arrow, color=colour, markersize=5, clip_on=False)
         axes.text(1.04, y, spelled(text), transform=axes.get_yaxis_transform(), va="center", fontsize="small")
     axes.set_yticks(range(len(dots)), [spelled(dot.label) for dot in dots], fontsize="medium")
     axes.set(xlim=(-limit, limit), ylim=(len(dots) - 0.4, -0.6))

@@ -114,6 +114,7 @@ class Line:
     band: tuple[Array, Array] | None = None
     style: Literal["-", ":", "--", "none"] = "-"  # "none": a dot at each point, and no line
     width: float = 1.5
+    bars: bool = False  # the band is drawn as error bars
 
 
 @dataclass(frozen=True)
@@ -133,6 +134,7 @@ class LinePanel:
     inputs: Sequence[Line] = ()
     x_ticks: Sequence[float] = ()  # the values that were tried; each gets a marker
     band_label: str = ""  # the legend's entry for the bands of its lines
+    marks_zero: bool = False
 
 
 class HeatMap(NamedTuple):
@@ -165,37 +167,20 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
         keys.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, marker=marker, label=spelled(label)))
     for label in dict.fromkeys(panel.band_label for panel in panels if panel.band_label):
         keys.append(Patch(color=MUTED, alpha=2 * BAND_OPACITY, linewidth=0, label=label))
-    figure, axes = panel_grid(len(panels), keys, per_row)
-    panel_width = figure.get_figwidth() / min(per_row or _per_row(len(panels)), len(panels))
-    letters = int((panel_width - AXIS_MARGIN) / LETTER)
+    # A single panel is as wide as a paper's column, and several panels are as wide as its page.
+    per_row = min(per_row or _per_row(len(panels)), len(panels))
+    width = COLUMN if per_row == 1 else PAGE
+    longest_label = max((len(str(key.get_label())) for key in keys), default=1)
+    legend_columns = max(1, int(width / (0.42 + 0.85 * LETTER * longest_label)))
+    height = max(1.6, 0.68 * width / per_row) * math.ceil(len(panels) / per_row)
+    figure, axes = _axes(len(panels), per_row, width, height + LEGEND_ROW * math.ceil(len(keys) / legend_columns))
+    letters = int((width / per_row - AXIS_MARGIN) / LETTER)
     for ax, panel in zip(axes, panels, strict=True):
         ax.set_title(textwrap.fill(spelled(panel.title), letters, break_on_hyphens=False))
         _draw_lines(ax, panel)
-    add_legend(figure, keys)
-    return figure
-
-
-def panel_grid(count: int, keys: Sequence[Artist], per_row: int | None = None) -> tuple[Figure, list[Axes]]:
-    """Returns a figure and its axes, with room for a legend of `keys`.
-
-    A single panel is as wide as a paper's column, and several panels are as wide as its page.
-    """
-    per_row = min(per_row or _per_row(count), count)
-    width = COLUMN if per_row == 1 else PAGE
-    panel_height = max(1.6, 0.68 * width / per_row)
-    legend_height = LEGEND_ROW * math.ceil(len(keys) / _legend_columns(width, keys))
-    return _axes(count, per_row, width, panel_height * math.ceil(count / per_row) + legend_height)
-
-
-def add_legend(figure: Figure, keys: Sequence[Artist]) -> None:
-    """Puts the legend above the panels, in as many columns as fit."""
     if keys:
-        figure.legend(handles=keys, loc="outside upper left", ncols=_legend_columns(figure.get_figwidth(), keys))
-
-
-def _legend_columns(width: float, keys: Sequence[Artist]) -> int:
-    longest = max((len(str(key.get_label())) for key in keys), default=1)
-    return max(1, int(width / (0.42 + 0.85 * LETTER * longest)))
+        figure.legend(handles=keys, loc="outside upper left", ncols=legend_columns)
+    return figure
 
 
 @style()
@@ -238,8 +223,12 @@ def _axes(count: int, per_row: int, width: float, height: float) -> tuple[Figure
 
 
 def _draw_lines(axes: Axes, panel: LinePanel) -> None:
+    if panel.marks_zero:
+        axes.axhline(0.0, color=MUTED, linewidth=0.9)
     for line in panel.lines:
-        if line.band is not None:
+        if line.band is not None and line.bars:
+            axes.vlines(line.x, *line.band, color=line.colour)
+        elif line.band is not None:
             axes.fill_between(line.x, *line.band, color=line.colour, alpha=BAND_OPACITY, linewidth=0)
         # A single point always gets a marker, because it would be invisible without one.
         max_marked = MAX_MARKED if panel.integer_x or panel.x_ticks else 1

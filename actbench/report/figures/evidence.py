@@ -1,4 +1,4 @@
-"""The README's figure: our results on the papers' three claims against model size, optionally with a user's runs."""
+"""The README's figure: our results on the papers' three claims against model size."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -7,15 +7,12 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
-from actbench.analysis.cohorts import size_with_gelu
-from actbench.analysis.results import run_of
-from actbench.analysis.rows import Comparison
 from actbench.report.evidence import ClaimEvidence
 from actbench.report.figures.drawing import PAGE, save, style
 from actbench.report.numbers import count
 
 # The figure has no background, so these colours must be visible on both white and black.
-INK, BLUE, GREY, ORANGE = "#808080", "#3b82f6", "#9aa7b8", "#e8590c"
+INK, BLUE, GREY = "#808080", "#3b82f6", "#9aa7b8"
 FONT_SIZE = 11  # large enough to read on a phone
 FILLS = {"adamw": GREY, "muon": "none"}  # the fill colour of a dot, by optimiser
 BREAK, PAPER_AT = 3e6, 7e6  # the papers' models are a thousand times as large as ours, so the axis is broken
@@ -23,34 +20,26 @@ NUDGE = 1.12  # dots of equal model size are shifted by this factor, so that the
 
 
 @style()
-def plot_evidence(claims: Sequence[ClaimEvidence], comparisons: Sequence[Comparison], path: Path) -> None:
-    """Draws a panel for each claim. The `comparisons` that test a claim are added to its panel as stars."""
+def plot_evidence(claims: Sequence[ClaimEvidence], path: Path) -> None:
+    """Draws a panel for each claim."""
     figure = Figure(figsize=(PAGE, 3.6), facecolor="none", layout="constrained")
     panels = figure.subplots(1, len(claims), sharey=True)
     for axes, claim in zip(panels, claims, strict=True):
         _draw_ours(axes, claim)
-        for comparison in filter(claim.is_tested_by, comparisons):
-            _draw_yours(axes, comparison)
     panels[0].set_ylabel("Δ loss in nats\n(below 0 is a gain)", color=INK, size=FONT_SIZE)
     panels[1].set_xlabel("parameters", color=INK, size=FONT_SIZE)
     handles = [
         _legend_handle("sweep over model size", "s", BLUE, BLUE),
         _legend_handle("the paper", "D", INK, INK),
-    ]
-    handles += [
         _legend_handle("other models, AdamW", "o", GREY, GREY),
         _legend_handle("other models, Muon", "o", GREY, "none"),
     ]
-    if comparisons:
-        handles.append(_legend_handle("your runs", "*", ORANGE, ORANGE, size=12))
-    figure.legend(
-        handles=handles, loc="outside lower center", ncols=3 if comparisons else 2, fontsize=FONT_SIZE, labelcolor=INK
-    )
+    figure.legend(handles=handles, loc="outside lower center", ncols=2, fontsize=FONT_SIZE, labelcolor=INK)
     save(figure, path)
 
 
-def _legend_handle(label: str, marker: str, colour: str, fill: str, size: int = 6) -> Line2D:
-    return Line2D([], [], marker=marker, linestyle="", color=colour, markerfacecolor=fill, markersize=size, label=label)
+def _legend_handle(label: str, marker: str, colour: str, fill: str) -> Line2D:
+    return Line2D([], [], marker=marker, linestyle="", color=colour, markerfacecolor=fill, markersize=6, label=label)
 
 
 def _draw_ours(axes: Axes, claim: ClaimEvidence) -> None:
@@ -79,11 +68,3 @@ def _draw_ours(axes: Axes, claim: ClaimEvidence) -> None:
     axes.tick_params(labelcolor=INK, labelsize=FONT_SIZE - 1)
     axes.grid(color=INK, alpha=0.2)
     axes.spines["bottom"].set_visible(False)
-
-
-def _draw_yours(axes: Axes, comparison: Comparison) -> None:
-    x = size_with_gelu(run_of(comparison.observations)) / NUDGE**2  # to the left of our own dot for that model
-    assert comparison.mean is not None
-    if comparison.interval:
-        axes.vlines(x, *comparison.interval, color=ORANGE, linewidth=1.4)
-    axes.plot(x, comparison.mean, "*", color=ORANGE, markersize=12, zorder=4)

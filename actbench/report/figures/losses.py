@@ -12,7 +12,7 @@ from actbench.analysis.losses import Curve, LossKind, Resource, loss_curve
 from actbench.analysis.results import Results
 from actbench.analysis.rows import Comparison, Setup, runs_of
 from actbench.errors import BadInput, Problem
-from actbench.report.figures.colours import MUTED, activation_colours, variant_colours
+from actbench.report.figures.colours import activation_colours, variant_colours
 from actbench.report.figures.drawing import Line, LinePanel, line_figure, mean_line, save
 from actbench.store import Run
 
@@ -69,7 +69,7 @@ def plot_training(results: Results, models: Sequence[Setup], path: Path) -> None
         if has_pairs:
             paired = [each for each in results.pretraining if each.setup == setup and each.role == "baseline"]
             panel = _panel(setup.model, "tokens", _difference_lines(paired, colour_of))
-            panels.append(replace(panel, y_label="Δ loss (nats)"))
+            panels.append(replace(panel, y_label="Δ loss (nats)", marks_zero=True))
     save(line_figure(panels, per_row=2), path)
 
 
@@ -87,8 +87,7 @@ def _difference_lines(comparisons: Sequence[Comparison], colour_of: Mapping[str,
         line = mean_curve("", colour_of[each.activation], _paired_curves(each, "train"), skipped=0.0)
         lines.append(line if len(comparisons) <= MAX_BANDS else replace(line, band=None))
         lines.append(_validation_dots(colour_of[each.activation], _paired_curves(each, "validation")))
-    end = max((line.x.max(initial=0.0) for line in lines), default=0.0)
-    return [Line("", MUTED, np.array([0.0, end]), np.zeros(2), width=0.9), *lines]
+    return lines
 
 
 def _paired_curves(comparison: Comparison, kind: LossKind) -> list[Curve]:

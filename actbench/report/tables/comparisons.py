@@ -1,6 +1,5 @@
 """The two tables of comparisons: the tests of any differences, and the main table of a paper."""
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from statistics import fmean, median
@@ -16,7 +15,6 @@ from actbench.report.numbers import (
     Bold,
     difference_cell,
     digits_for,
-    digits_of_width,
     fixed,
     join,
     mean_sd,
@@ -24,9 +22,9 @@ from actbench.report.numbers import (
     p_value,
     plural,
 )
-from actbench.report.quantities import measured, wording_of
+from actbench.report.quantities import WORDINGS, measured, wording_of
 from actbench.report.tables.table import Table, number, text
-from actbench.report.tokens import speed_up_cell, worth_facts
+from actbench.report.tokens import times, worth_facts
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
 
@@ -106,8 +104,7 @@ def main_table(results: Results) -> Table:
 
 def _rows_of_model(setup: Setup, comparisons: Sequence[Comparison], results: Results) -> list[dict[str, Any]]:
     by_label = {each.activation: each for each in comparisons if each.setup == setup}
-    widths = [each.interval[1] - each.interval[0] for each in by_label.values() if each.interval]
-    digits = digits_of_width(min(widths)) if widths else 3
+    digits = digits_for([end for each in by_label.values() for end in each.interval or ()], WORDINGS["loss"].digits)
     runs = results.finished_runs(setup)
     has_one_machine = len({run.speed_conditions for of_label in runs.values() for run in of_label}) == 1
     rows = []
@@ -118,7 +115,7 @@ def _rows_of_model(setup: Setup, comparisons: Sequence[Comparison], results: Res
             if worth := token_equivalent(comparison, results.shorter):
                 row["worth"] = worth_facts(worth)
             if speed_up := results.speed_up(comparison):
-                row |= {"effective_speed_up": asdict(speed_up), "_speed_up": speed_up_cell(speed_up)}
+                row |= {"effective_speed_up": asdict(speed_up), "_speed_up": times(speed_up)}
         elif label == results.baselines[setup]:
             row["_difference"] = "baseline"
         if label in runs:
@@ -134,7 +131,7 @@ def _rows_of_model(setup: Setup, comparisons: Sequence[Comparison], results: Res
                 "peak_memory_bytes": fmean(summary["peak_memory_bytes"] for summary in summaries),
                 "runs": [run.id for run in runs[label]],
                 "_loss": fixed(digits)(loss["mean"]),
-                "_milliseconds": _three_digits(1000 * seconds) if has_one_machine else None,
+                "_milliseconds": fixed(1)(1000 * seconds) if has_one_machine else None,
             }
             if "validation_accuracy" in first.summary:
                 row["accuracy_percent"] = 100 * fmean(summary["validation_accuracy"] for summary in summaries)
@@ -150,10 +147,6 @@ def _rows_of_model(setup: Setup, comparisons: Sequence[Comparison], results: Res
         for row in fair:
             row["_loss"] = Bold(best) if row["_loss"] == best else row["_loss"]
     return rows
-
-
-def _three_digits(value: float) -> str:
-    return fixed(max(0, 2 - math.floor(math.log10(value))))(value)
 
 
 def _title(comparisons: Sequence[Comparison]) -> str:

@@ -1,6 +1,6 @@
 """The table of a report's runs."""
 
-from actbench.analysis.cohorts import ANALYSIS, seed_key, size_with_gelu
+from actbench.analysis.cohorts import ANALYSIS
 from actbench.analysis.labels import label, labels
 from actbench.analysis.quantities import has_result, main_quantity, values_of
 from actbench.analysis.results import Results
@@ -13,7 +13,7 @@ from actbench.store import Run
 
 def runs_table(results: Results) -> Table:
     """Returns a row for every run, finished or not. CSV and JSON also have its data's hash and its machine."""
-    runs = sorted(results.runs, key=_order)
+    runs = sorted(results.runs, key=lambda run: (run.kind != "pretrain", run.recipe.name, label(run), run.seed, run.id))
     label_of = {each.run: each.activation for each in results.observations}  # tells two functions of one name apart
     rows = [_row(run, label_of.get(run, own)) for run, own in zip(runs, labels(runs), strict=True)]
     columns = [*map(text, ("run", "kind", "activation", "seed", "status")), number("result", "_result")]
@@ -43,16 +43,3 @@ def _row(run: Run, activation: str) -> dict[str, object]:
         "_result": None if result is None else f"{result:.{WORDINGS[main_quantity(run.task)].digits}f}{mark}",
         "runs": (run.id,),
     }
-
-
-def _order(run: Run) -> tuple[bool, int, str, str, str, tuple[int, int], str]:
-    """Sort key: pre-training first, then by model, task, activation and seeds."""
-    return (
-        run.kind != "pretrain",
-        size_with_gelu(run),
-        run.recipe.name,
-        run.task or "",
-        label(run),
-        seed_key(run),
-        run.id,
-    )

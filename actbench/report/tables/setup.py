@@ -161,7 +161,7 @@ def _pretraining(run: Run) -> Settings:
         "tokenizer": recipe.tokenizer.file or TOKENIZERS[recipe.tokenizer.kind],
         "starts from": recipe.start and Path(recipe.start.run).name,
         **_optimizer(recipe),
-        **coefficient_settings(run),
+        **_coefficient_settings(run),
         "batch (sequences)": recipe.batch.sequences,
         "steps": run.summary["steps"],
         "tokens": run.summary["tokens"],
@@ -238,7 +238,7 @@ def _optimizer(recipe: Recipe) -> Settings:
     }
 
 
-def coefficient_settings(run: Run) -> Settings:
+def _coefficient_settings(run: Run) -> Settings:
     """Returns the learning rate and schedule for the activation's coefficients; both are None without coefficients."""
     optimizer = run.recipe.optimizer
     settings = optimizer.activation

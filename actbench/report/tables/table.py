@@ -6,7 +6,6 @@ import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from html import escape
 from pathlib import Path
 from typing import Any, TypedDict
 
@@ -132,15 +131,6 @@ class Table:
         rows = [headers, rules, *(map(_markdown_cell, row.cells) for row in self.rows)]
         lines = [f"| {' | '.join(cells)} |" for cells in rows]
         return _paragraphs([f"**{markdown(self.title)}**"], lines, [f"- {markdown(note)}" for note in self.notes])
-
-    def to_html(self) -> str:
-        """The table for a notebook, notes beneath it."""
-        lines = [f"<table><caption>{escape(self.title)}</caption>"]
-        lines.append(f"<tr>{''.join(f'<th>{escape(column.title)}</th>' for column in self.columns)}</tr>")
-        for row in self.rows:
-            lines.append(f"<tr>{''.join(f'<td>{escape(cell)}</td>' for cell in row.cells)}</tr>")
-        notes = "".join(f"<li>{escape(note)}</li>" for note in self.notes)
-        return strip_control_chars("\n".join([*lines, "</table>", f"<ul>{notes}</ul>"]))
 
     def to_latex(self) -> str:
         """A floating table that fits a page. It needs the packages booktabs and graphicx."""

@@ -176,7 +176,7 @@ def test_a_study_of_a_pretrained_checkpoint(bert, study_file):
     partial = carry_out(path, only=["gelu"]).report.read_text()
     assert "The results exclude" in partial
     report = carry_out(path).report.with_name("report.md").read_text()
-    assert "is the pretrained checkpoint" in report and "swapped for raf" in report
+    assert "| checkpoint |" in report
     assert "No verdict on raf" in report
     assert "figures/learned.svg" in report, "from fine-tuning, since the import itself has learned nothing"
     assert [line.state for line in status(planned(path))] == ["finished"] * 4
