@@ -22,6 +22,7 @@ from torch.func import functional_call, grad, vmap
 
 from actbench.activations import code_hash, create, get
 from actbench.activations.notation import name_and_options
+from actbench.analysis.estimates import Estimate, paired
 from actbench.config.approximation import ApproximationSection
 from actbench.errors import BadInput, Problem, unknown_name_hint
 from actbench.messages import log
@@ -165,6 +166,11 @@ def slopes(fits: Sequence[Fit]) -> dict[str, float]:
         if len({x for x, _ in points}) > 1:
             by_seed[seed] = linear_regression(*zip(*points, strict=True)).slope
     return by_seed
+
+
+def mean_slope(by_seed: dict[str, float]) -> Estimate | None:
+    """Returns the mean of the per-seed `slopes`, with its standard error; None if no seed has a slope."""
+    return paired(list(by_seed.values())) if by_seed else None
 
 
 def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, FitIdentity]:

@@ -11,9 +11,8 @@ from statistics import median
 
 import numpy as np
 
-from actbench.analysis.approximation import EXACT, TARGETS, Fit, slopes
+from actbench.analysis.approximation import EXACT, TARGETS, Fit, mean_slope, slopes
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.estimates import paired
 from actbench.config.placement import short_name
 from actbench.report.figures.colours import colours
 from actbench.report.figures.drawing import Line, LinePanel, line_figure, save
@@ -25,7 +24,7 @@ def approximation_table(fits: Sequence[Fit]) -> Table:
     rows = []
     for (target, activation), sizes in grouped(fits, lambda fit: (fit.target, fit.activation)).items():
         by_seed = slopes(sizes)
-        slope = paired(list(by_seed.values())) if by_seed else None
+        slope = mean_slope(by_seed)
         exact_sizes = [fit.parameters for fit in sizes if median(fit.largest.values()) <= EXACT]
         rows.append(
             {

@@ -92,10 +92,6 @@ class Formulas:
             "includes the variation between layers and runs. The first row is `simple`. Only training can show how "
             "good it is."
         ]
-        if any(layer.module.whole_row for layer in self.layers):
-            notes.append(
-                "The learned function normalises each token's vector. `simple` uses the mean norms as constants."
-            )
         if self.why_no_exact:
             notes.append(f"There is no `exact`: {self.why_no_exact}.")
         elif len(self.bodies) != TRY_LAYERS:
