@@ -11,6 +11,7 @@ passages are indexed in memory, and the training data is streamed past that inde
 
 import math
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 import numpy as np
@@ -26,6 +27,7 @@ SPACING = 16  # one window in so many is compared. Its hash decides, so a text a
 MIN_WINDOWS = 6  # fewer may match by chance, where a template is followed by the same first words
 MIN_SENTENCE, MIN_DOCUMENT = 24, 8  # shorter ones match by chance
 BATCH = 1 << 17  # bytes; few enough for their hashes to stay in the CPU cache
+THREADS = 2  # besides the one that reads the text
 
 WINDOWS, SENTENCES, DOCUMENTS = range(3)  # the kinds of passages
 _PASSAGE = np.dtype([("hash", "u8"), ("start", "i8"), ("length", "i4"), ("kind", "u1")])
@@ -111,14 +113,13 @@ class _Index:
         counts = np.zeros(len(self.hashes.sorted), np.uint32)
         hits = []
         n_letters = 0
-        for batch in _batches(training):
-            letters, sentences, documents = letters_of(batch)
-            hashes, starts, lengths, kinds = _passages(letters, sentences, documents)
-            chosen, numbers = self.hashes.look_up(hashes)
-            np.add.at(counts, numbers, np.uint32(1))
-            chosen = chosen[_is_own(counts[numbers], lengths[chosen], kinds[chosen], many)]  # this bounds the memory
-            hits.append((n_letters + starts[chosen], hashes[chosen].view(np.int64)))
-            n_letters += len(letters)
+        with ThreadPoolExecutor(THREADS) as pool:  # NumPy releases the GIL
+            for batch in pool.map(self._look_up, _batches(training), buffersize=4 * THREADS):
+                length, numbers, hashes, starts, lengths, kinds = batch
+                np.add.at(counts, numbers, np.uint32(1))
+                chosen = _is_own(counts[numbers], lengths, kinds, many)  # this bounds the memory
+                hits.append((n_letters + starts[chosen], hashes[chosen].view(np.int64)))
+                n_letters += length
 
         # From here on, only the held-out passages that were found matter.
         seen = _Hashes(self.hashes.sorted[counts > 0])
@@ -138,6 +139,13 @@ class _Index:
         n_windows = self.n_windows.sum()
         windows_cover_most = 2 * SPACING * n_windows > self.letter_bounds[-1]  # short rows have hardly any
         return copies, windows_cover_most and np.count_nonzero(found["kind"] == WINDOWS) == n_windows
+
+    def _look_up(self, batch: bytes) -> tuple[int, *tuple[np.ndarray, ...]]:
+        """Returns the batch's length, and for its held-out passages, their places in `hashes` and their `_passages`."""
+        letters, sentences, documents = letters_of(batch)
+        passages = _passages(letters, sentences, documents)
+        chosen, numbers = self.hashes.look_up(passages[0])
+        return len(letters), numbers, *(column[chosen] for column in passages)
 
     def _copied_paragraphs(self, found: np.ndarray, paragraph_of: np.ndarray, is_own: np.ndarray) -> np.ndarray:
         """Applies the rule, and returns whether each paragraph is a copy. The arguments have an entry per passage."""
