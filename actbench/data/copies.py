@@ -114,8 +114,8 @@ class _Index:
         hits = []
         n_letters = 0
         with ThreadPoolExecutor(THREADS) as pool:  # NumPy releases the GIL
-            for batch in pool.map(self._look_up, _batches(training), buffersize=4 * THREADS):
-                length, numbers, hashes, starts, lengths, kinds = batch
+            batches = pool.map(self._look_up, _batches(training), buffersize=4 * THREADS)
+            for length, numbers, (hashes, starts, lengths, kinds) in batches:
                 np.add.at(counts, numbers, np.uint32(1))
                 chosen = _is_own(counts[numbers], lengths, kinds, many)  # this bounds the memory
                 hits.append((n_letters + starts[chosen], hashes[chosen].view(np.int64)))
@@ -140,12 +140,12 @@ class _Index:
         windows_cover_most = 2 * SPACING * n_windows > self.letter_bounds[-1]  # short rows have hardly any
         return copies, windows_cover_most and np.count_nonzero(found["kind"] == WINDOWS) == n_windows
 
-    def _look_up(self, batch: bytes) -> tuple[int, *tuple[np.ndarray, ...]]:
+    def _look_up(self, batch: bytes) -> tuple[int, np.ndarray, list[np.ndarray]]:
         """Returns the batch's length, and for its held-out passages, their places in `hashes` and their `_passages`."""
         letters, sentences, documents = letters_of(batch)
         passages = _passages(letters, sentences, documents)
         chosen, numbers = self.hashes.look_up(passages[0])
-        return len(letters), numbers, *(column[chosen] for column in passages)
+        return len(letters), numbers, [column[chosen] for column in passages]
 
     def _copied_paragraphs(self, found: np.ndarray, paragraph_of: np.ndarray, is_own: np.ndarray) -> np.ndarray:
         """Applies the rule, and returns whether each paragraph is a copy. The arguments have an entry per passage."""
