@@ -74,7 +74,7 @@ def _has_builtin_text(recipe: Recipe) -> bool:
 
 
 def _task_data(runs: Sequence[Run]) -> Iterator[str]:
-    """Yields caveats on synthetic task data, and on epochs selected on the reported data."""
+    """Yields caveats on synthetic or subsampled task data, and on epochs selected on the reported data."""
     tuned = [run for run in runs if run.measure == "finetune"]
     stand_ins = _tasks(run for run in tuned if run.info["task"]["stand_in"])
     if stand_ins:
@@ -82,12 +82,22 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
             f"The data of {stand_ins} is a synthetic stand-in. The scores show that fine-tuning works, but "
             "cannot be compared with published ones. Chance level is an accuracy of 50% or a correlation of 0."
         )
+    if subsets := {_subset_size(run) for run in runs if run.measure == "zero-shot" and run.info["data"]["subset"]}:
+        yield f"Zero-shot scores on a subset cannot be compared with published ones: {join(sorted(subsets))}."
     official = _tasks(run for run in tuned if run.info["finetune"].get("protocol") == "official")
     if official:
         yield (
             f"The score on {official} is that of the best epoch on the development set itself (protocol official). "
             "This inflates every activation's score, and the noisiest activation's score the most."
         )
+
+
+def _subset_size(run: Run) -> str:
+    """Describes how many items a zero-shot run was scored on and, for BLiMP, how many paradigms."""
+    data = run.info["data"]
+    paradigms = f", {data['paradigms']} of {data['of_paradigms']} paradigms" if "paradigms" in data else ""
+    of = "items" if data["of"] is None else f"of {data['of']:,}"
+    return f"{run.info['task']['name']} ({data['items']:,} {of}{paradigms})"
 
 
 def shared_subset_notes(observations: Iterable[Observation]) -> Iterator[str]:

@@ -9,6 +9,7 @@ from pathlib import Path
 import torch
 
 from actbench.activations.plain_code import NotWritten, body_of
+from actbench.analysis.cohorts import cohorts
 from actbench.analysis.formula.learned import Learned, learned_functions
 from actbench.analysis.formula.simple import fit_families
 from actbench.analysis.grids import GRID_SEED
@@ -92,6 +93,9 @@ class Formulas:
             "includes the variation between layers and runs. The first row is `simple`. Only training can show how "
             "good it is."
         ]
+        variants = [variant for cohort in cohorts(self.runs) for variant in cohort.variants]
+        if len(variants) > 1:
+            notes.append(f"The runs differ in more than their seeds: the fit pools runs of {len(variants)} set-ups.")
         if self.why_no_exact:
             notes.append(f"There is no `exact`: {self.why_no_exact}.")
         elif len(self.bodies) != TRY_LAYERS:

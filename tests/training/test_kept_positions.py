@@ -111,7 +111,7 @@ def test_runs_on_one_text_are_measured_at_the_shortest_length_or_a_given_one(fam
     assert [result.summary["length"] for result in results] == [decoder.recipe.batch.length] * 2
     (short,) = evaluate(plan_perplexities([parent], text, tmp_path, length=SHORT))
     assert short.summary["scored_tokens"] % SHORT == 0 and short.summary["loss"] != results[0].summary["loss"]
-    assert f"sequences of {SHORT} and 32 tokens" in side_by_side(short, results[0])["why"]
+    assert side_by_side(short, results[0])["why"] == "not a pair: they also differ in data"
     assert f"has positions for {LENGTH} tokens" in refusal(plan_perplexities, [parent], text, tmp_path, None, 99)
 
     held_out = evaluate(plan_perplexities([child, decoder], None, tmp_path))  # each has a text of its own

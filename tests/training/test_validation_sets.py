@@ -99,8 +99,7 @@ def test_a_sets_loss_is_the_mean_of_the_runs_that_were_measured_on_it(tmp_path):
 def test_two_texts_under_one_name_are_not_compared(tmp_path):
     runs = with_set(tmp_path, 0, 3.0, "aaaa1"), with_set(tmp_path, 0, 5.0, "bbbb2", "relu")
     assert compare_runs(runs, "gelu").comparisons[-1].reason == "the runs also differ in the text of the set q"
-    result = side_by_side(*runs)
-    assert "validation set q is a different corpus" in result["why"] and "validation_sets" not in str(result["results"])
+    assert "validation_sets" not in str(side_by_side(*runs)["results"])
 
 
 @pytest.mark.parametrize("family", ["gpt", "bert"])

@@ -19,6 +19,7 @@ from actbench.analysis.results import Results, run_of
 from actbench.analysis.rows import Comparison, Metric, Observation, Setup, Suite, runs_of, seed_means, values_by_pair
 from actbench.analysis.statistics import spread
 from actbench.analysis.suites import GLUE, how_counted
+from actbench.config.corpus import MAX_OVERLAP_FRACTION
 from actbench.messages import CONSTANT, ON_CONSTANT
 from actbench.report.answers import VERDICT, comparison_facts, no_verdict_notes
 from actbench.report.caveats import shared_subset_notes
@@ -110,6 +111,7 @@ def _suite_table(suite: Suite, metric: Metric, setups: Sequence[Setup], results:
         *_on_differences(comparisons),
         *_on_controls(comparisons),
         *no_verdict_notes(comparisons),
+        *_on_overlap(observations),
         *shared_subset_notes(observations),
         *([ON_CONSTANT] if any(each.is_constant for each in observations) else []),
     ]
@@ -178,6 +180,12 @@ def _on_differences(comparisons: Sequence[Comparison]) -> Iterator[str]:
         f"{plural(each.dropped, 'unpaired run')} with {each.activation}" for each in comparisons if each.dropped
     ]:
         yield f"Δ excludes {join(unpaired)}, so it may not equal the difference of the scores."
+
+
+def _on_overlap(observations: Sequence[Observation]) -> Iterator[str]:
+    for task, of_task in grouped(observations, lambda each: each.task).items():
+        if (overlap := max(each.overlap or 0 for each in of_task)) > MAX_OVERLAP_FRACTION:
+            yield f"Up to {overlap:.0%} of {task} was in the training data."
 
 
 def _on_controls(comparisons: Sequence[Comparison]) -> Iterator[str]:
