@@ -91,7 +91,7 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
     }
     assert "is relative to gelu (based attention)" in str(main_table(compare_runs(runs, "gelu")).notes)
     assert two_runs.side_by_side(runs[0], runs[1])["pair"]
-    assert "the activation and the attention" in two_runs.side_by_side(runs[0], runs[3])["why"]
+    assert "relu (based attention) against gelu" in two_runs.side_by_side(runs[0], runs[3])["why"]
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ def test_every_file_of_paired_runs_is_in_the_table():
     files = {path.name.removesuffix("-runs.csv") for path in RESULTS.glob("*-runs.csv")}
     one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
     settings = {"ladder-rates", "polycom-rates", "polynorm-settings", "polynorm-rates", "raft-sizes-decay"}
-    settings |= {"polycom-sizes-check"}
+    settings |= {"polycom-sizes-check", "raft-sizes-check"}
     same_runs = {"findings-epyc", "findings-python-3.14"}  # the seeds of `findings`, in another environment
     # The first two compare token budgets and kinds of attention. The last two are read under other names.
     others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
