@@ -21,7 +21,7 @@ from actbench.store.schema import MANY_CUT
 
 # The papers' smallest models and shortest training runs exceed these.
 PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
-MACHINE_KEYS = ("processor", "gpu", "threads", "devices", "compiled", "fused_dropout", "actbench", "libraries")
+MACHINE_KEYS = "processor", "gpu", "threads", "devices", "pieces", "compiled", "fused_dropout", "actbench", "libraries"
 
 
 def caveats(results: Results) -> list[str]:

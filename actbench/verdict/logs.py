@@ -35,6 +35,7 @@ TRAINER_STATE = "trainer_state.json"
 FINAL_RESULTS = ("eval_results.json", "all_results.json")  # written by the Trainer's final evaluation
 COPIES_OF_HISTORY = ("runs", "wandb", "last-checkpoint")  # folders beside the Trainer's state
 ROUNDING = 5.1e-5  # the rounding error of a value that is printed with four decimals
+MIN_SPREAD = 50  # in units of the last digit; among closer values, a run can equal the mean by chance
 KEPT_NAMES = 25 * MAX_NAMES  # metric names kept for a hint; limited, since generated text can add any number
 
 _LOG_NAME = re.compile(r"([^.]+|.*\.(txt|log|out|err|jsonl?|csv|tsv|o?\d+|tfevents.*))(\.gz|\.zst)?", re.IGNORECASE)
@@ -232,10 +233,11 @@ def _mark_summaries(records: Sequence[_Record]) -> None:
 def _mark_aggregates(records: Sequence[_Record]) -> None:
     """Marks files that aggregate other runs.
 
-    Such a file is named unlike the others. In addition, either its result line has a word such as "mean", or it holds
-    only a result while all others are numbered, like result.json beside result_1.json.
+    Such a file is named unlike the others. In addition, either its result line has a word such as "mean", or its value
+    is the mean of the other files' values.
     """
     by_name = grouped(records, lambda record: _without_numbers(str(record.path)))
+    numbered = [record.run.value for alike in by_name.values() if len(alike) > 1 for record in alike]
     n_with_word = Counter(word for record in records for word in words_of(canonical(record.run.line)))
     rare_words = {word for word in AGGREGATES if 2 * n_with_word[word] < len(records)}
     for record, *alike in by_name.values():
@@ -243,10 +245,15 @@ def _mark_aggregates(records: Sequence[_Record]) -> None:
         if alike or run.seed:
             continue
         has_aggregate_word = not rare_words.isdisjoint(words_of(canonical(run.line)))
-        is_odd_one_out = len(by_name) == 2 < len(records)
-        is_bare_result = math.isfinite(run.value) and not record.has_training and not run.is_curve
-        if has_aggregate_word or (is_odd_one_out and is_bare_result):
+        if has_aggregate_word or (numbered and not record.has_training and _is_mean(run.value, numbered)):
             _mark_side_file(run, SUMS_UP)
+
+
+def _is_mean(value: float, values: Sequence[float]) -> bool:
+    """Whether `value` equals the mean of `values` to the last digit, with enough digits to make chance unlikely."""
+    last_digit: float = 10 ** -max(len(f"{each:.9g}".partition(".")[2]) for each in (value, *values))
+    is_precise = max(values) - min(values) > MIN_SPREAD * last_digit
+    return is_precise and abs(value - sum(values) / len(values)) <= last_digit / 2
 
 
 def _without_numbers(name: str) -> str:

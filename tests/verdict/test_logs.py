@@ -259,6 +259,13 @@ def test_a_file_that_sums_up_the_runs_is_no_run(name, text):
     assert any("summarises other runs" in note for note in facts["notes"])
 
 
+def test_a_run_without_a_number_is_still_a_run_even_if_it_rounds_to_the_mean():
+    write("result_SEED.json", '{"val_loss": 3.3SEED}')
+    Path("logs/mine/result.json").write_text('{"val_loss": 3.31}')
+    Path("logs/mine/result_1.json").write_text('{"val_loss": 3.32}')
+    assert len(verdict()[1]["runs"]) == 4
+
+
 def test_a_summary_beside_runs_without_numbers_is_no_run():
     for variant, losses in LOSSES.items():
         Path("logs", variant).mkdir(parents=True)

@@ -160,7 +160,7 @@ def test_a_resumed_run_keeps_its_kind_of_dropout_and_a_report_says_if_kinds_diff
     assert results(whole[True].folder) != results(whole[False].folder)
     relu = trained(True, "whole-True", "model.activation.name=relu")
     said = [" ".join(caveats(compare_runs([gelu, relu], "gelu"))) for gelu in whole.values()]
-    assert ["dropout masks" in text for text in said] == [True, False]
+    assert ["fused_dropout" in text for text in said] == [True, False]
 
 
 def test_the_next_steps_batches_are_built_while_a_step_is_taken(tiny_recipe, monkeypatch):
