@@ -72,10 +72,11 @@ class Pace:
         """Estimates a step's time from the two timed sizes that are nearest to its FLOPs."""
         nearest, *others = sorted(self.step_s, key=lambda timed: abs(timed - flops))[:2]
         nearest_s = median(self.step_s[nearest])
-        slope = nearest_s / nearest
+        proportional = nearest_s / nearest
+        slope = proportional / 2  # the true slope is between 0 and `proportional`
         if others:
             fitted = linear_regression([nearest, *others], [nearest_s, median(self.step_s[others[0]])]).slope
-            slope = min(slope, max(fitted, 0.0))
+            slope = min(proportional, max(fitted, 0.0))
         return nearest_s + slope * (flops - nearest)
 
 

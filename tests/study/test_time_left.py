@@ -53,6 +53,13 @@ def test_the_time_left_is_right_for_a_size_that_has_not_started(study_file):
     assert ends[-1].seconds_left is None and str(ends[-2]).endswith(" left")
 
 
+def test_with_one_timed_size_half_of_a_step_is_taken_to_grow_with_its_flops(study_file):
+    sizes = experiment("gpt.yaml", ["gelu", "relu"], seeds=range(3))
+    sizes["axes"][SIZE] = SIZES[1:]
+    ends, durations = simulate(open_study(study_file(experiments=[sizes]), RUNS))
+    assert ends[1].seconds_left == pytest.approx(sum(durations[2:]), rel=0.01)
+
+
 def test_the_time_left_counts_the_runs_that_wait_for_tuning_and_parallel_jobs(study_file):
     grid = {"optimizer.lr": [1e-3, 2e-3], "optimizer.activation.lr": [1e-2, 2e-2, 4e-2]}
     tuned = experiment("gpt.yaml", ["raf"], seeds=range(4), grid=grid, extend_grid=False)
