@@ -296,6 +296,7 @@ def _of_changes(experiments: Sequence[PairedExperiment]) -> Iterator[PairedExper
     long_runs_of_try = "transfer-lasting", "gpt-lasting"
     for earlier, later in (
         (("findings", "bert-first-look"), ("findings", "bert-findings")),
+        (("findings-built-in", "bert-first-look"), ("findings-built-in", "bert-findings")),
         (("raft-length", "bert-femto-local"), ("raft-length", "bert-femto-long")),
         (("raft-narrow", "bert-narrow"), ("raft-narrow", "bert-narrow-long")),
         (long_runs_of_try, ("length-doubled", "gpt-doubled")),

@@ -75,6 +75,7 @@ class Source:
 WITHOUT_STUDY = {"gpt-repeating": ("femto/gpt-lasting",)}  # benchmarks/repeats.py trains it
 SOURCES = [
     Source("findings"),
+    Source("findings-built-in", BUILT_IN, studies=("findings",)),
     # RAFT
     Source("raft-length"),
     Source("raft-narrow"),
