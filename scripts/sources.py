@@ -113,6 +113,7 @@ SOURCES = [
     # The GPTs of `try`
     Source("transfer-lasting"),
     Source("length", more=("try-relu2", "try-x-gelu")),
+    Source("try-x-gelu-built-in", BUILT_IN, studies=("controls-quiet", "length")),
     Source("length-doubled"),
     Source("lasting-rate"),
     Source("repeats", f"a quarter of {DOCUMENTATION}", studies=("transfer-lasting",)),
