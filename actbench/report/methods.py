@@ -268,15 +268,18 @@ def _tuning_of_other_keys(models: Sequence[Model], keys: Sequence[str]) -> Itera
         if "." not in key or key == LR_KEY:  # settings of fine-tuning have no dot
             continue
         labels: dict[str, None] = {}
-        values: dict[str, None] = {}
+        values: dict[str, Any] = {}  # by their text, since a list cannot be hashed
         for label, grid in (item for model in models for item in model.grids.items()):
-            tried = dict.fromkeys(str(value_at(run.info["recipe"], key)) for run in grid)
+            tried = {str(value): value for value in (value_at(run.info["recipe"], key) for run in grid)}
             if len(tried) > 1:
                 labels[spelled(label)] = None
                 values |= tried
         if labels:
             setting = "the learning rate of the coefficients" if key == COEFFICIENT_LR_KEY else key
-            yield f"For {join(labels)}, we tune {setting} on a separate seed, over the values {join(values)}."
+            grid_text = f"the values {join(values)}"
+            if all(isinstance(value, float) for value in values.values()):
+                grid_text = f"a grid from {value_range([*values.values()], '{:g}'.format)}"
+            yield f"For {join(labels)}, we tune {setting} on a separate seed, over {grid_text}."
 
 
 def _downstream(results: Results) -> Iterator[str]:

@@ -114,9 +114,9 @@ def test_a_grid_over_the_rate_of_the_coefficients_is_in_the_methods_and_is_drawn
         recipe = {"optimizer": {"activation": {"lr": rate}}}
         return fake_runs.pretrain(tmp_path, "raf", GRID_SEED, recipe=recipe, **SMALL)
 
-    runs, grid = fake_runs.pairs(tmp_path, **SMALL), [tried(0.01), tried(0.03)]
+    runs, grid = fake_runs.pairs(tmp_path, **SMALL), [tried(0.01), tried(0.03), tried(0.003)]
     reported(tmp_path, runs, chosen=["optimizer.activation.lr"], tuning_runs=grid)
-    assert re.search(r"For RAF, we tune [^.]* coefficients .* 0.01 and 0.03", (tmp_path / "methods.md").read_text())
+    assert re.search(r"For RAF, we tune [^.]* coefficients .* 0.003 to 0.03", (tmp_path / "methods.md").read_text())
     assert (tmp_path / "figures/tuning.pdf").is_file()
 
 
