@@ -16,7 +16,6 @@ from actbench.analysis.plan import StudyPlan
 from actbench.analysis.results import Results, compare_runs
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
-from actbench.report.page import write_report
 from actbench.store import Run
 from actbench.store.archive import STUDY_RECORD
 from actbench.store.atomic import write_bytes
@@ -116,6 +115,8 @@ def results_of(record: StudyRecord, folder: Path) -> Results | None:
 
 def write_report_of(record: StudyRecord, folder: Path) -> tuple[Results | None, int]:
     """Writes the study's report, unless no compared run is finished. Returns its rows and the finished runs' number."""
+    from actbench.report.page import write_report  # slow to import, and neither a plan nor a worker needs it
+
     results = results_of(record, folder)
     if results is not None:
         log.info(f"writing {folder / 'report.html'}")

@@ -109,7 +109,7 @@ def test_exact_equals_the_first_runs_layers_and_the_last_line_trains(trained, na
         torch.testing.assert_close(exact(*inputs, index), activation(*inputs), rtol=1e-3, atol=1e-4)
 
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
     _, *words = shlex.split(done.stdout.splitlines()[-1].partition(": ")[2])
     assert words == ["try", "found.py:simple", "found.py:exact", "--against", "relu2", "--set", "seed=8"]
     words += ["--recipe", "gpt.yaml", "--seeds", 2]

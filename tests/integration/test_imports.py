@@ -191,6 +191,12 @@ def test_activations_and_tables_can_be_imported_without_torch():
         subprocess.run([sys.executable, "-c", code], check=True)
 
 
+@pytest.mark.slow
+def test_a_study_can_be_planned_without_the_libraries_of_its_report():
+    code = "import sys, actbench.study.estimate; assert not {'matplotlib', 'pandas', 'scipy.stats'} & set(sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
 def test_what_names_a_run_knows_no_plan_not_even_as_a_type():
     of_names = [
         name for _, place, name in imports() if re.match(r"actbench/(training/identity|legacy/compat)\.py", place)

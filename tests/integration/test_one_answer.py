@@ -232,7 +232,7 @@ def test_try_gives_the_reason_and_recommends_nothing(name, tiny_recipe, monkeypa
     launcher = MadeUp(RUNS, loss, lambda run: spoil(run, name))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda *_: launcher)
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *_: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *_: None)
     monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
     monkeypatch.setattr("actbench.trial.stages.seconds_of_step", lambda *_: 1.0)
     recipe, live = tiny_recipe(family_for(name), model={"n_layers": 1}), []

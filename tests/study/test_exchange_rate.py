@@ -47,7 +47,7 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
 
 @pytest.mark.slow
 def test_the_shorter_runs_take_the_baselines_tuned_rate_and_follow_only(tiny_recipe, study_file, monkeypatch):
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
     monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
     tiny_recipe("gpt", **LEARNS)
     grid = {"grid": {"optimizer.lr": [1e-4, 2e-4]}}
@@ -68,7 +68,7 @@ def test_a_budget_in_minutes_has_no_exchange_rate(tiny_recipe, study_file):
 @pytest.mark.slow
 def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_path, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
     recipe = tiny_recipe("gpt", **LEARNS)
     summary = actbench.try_activations("raf", against="gelu", recipe=recipe, folder=tmp_path / "runs")
     text = " ".join(str(summary).split())
@@ -86,7 +86,7 @@ def test_a_thorough_trial_gives_the_worth_in_each_setting(tiny_recipe, tmp_path,
         return 5 - gain + 0.2 * recipe.name.endswith("-shorter") + math.log(recipe.optimizer.lr / 1e-3) ** 2
 
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, *_: MadeUp(runs, loss))
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
     monkeypatch.setattr("actbench.trial.stages.seconds_of_step", lambda *arguments: 1.0)
     recipe = tiny_recipe("gpt", budget={"steps": 3}, optimizer={"lr": 1e-3})
     summary = actbench.try_activations("raf", against="gelu", recipe=recipe, thorough=True, folder=tmp_path / "runs")

@@ -44,7 +44,7 @@ def launcher(tmp_path):
 @pytest.fixture
 def no_report():
     """Saves the second that a report takes."""
-    with mock.patch("actbench.study.record.write_report") as write_report:
+    with mock.patch("actbench.report.page.write_report") as write_report:
         yield write_report
 
 

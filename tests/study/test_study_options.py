@@ -77,7 +77,7 @@ def test_a_run_keeps_the_last_add_and_data(study_file, monkeypatch, tmp_path):
     follow_up = finetuning(glue) | {"data": "elsewhere"}
     path = study_file(experiments=[experiment(activations=["gelu"], follow_ups=[follow_up])])
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
     for words, n_runs in ((["--add", "monday.py:act", "--data", "glue=glue"], 4), ([], 4), (["--add", "relu"], 6)):
         assert json.loads(command("study", "run", path, *words, "--json").stdout)["finished"] == n_runs
 

@@ -98,7 +98,7 @@ def test_each_activation_trains_at_its_own_extrapolated_rate_and_is_compared_at_
     monkeypatch.setattr(Pretraining, "_validation_loss", loss)
     monkeypatch.setattr("actbench.report.page.sections", lambda *_: [])
     graph, launcher = open_study(extrapolating, RUNS, changes=Changes(activations=("relu",))), Here(RUNS)
-    with mock.patch("actbench.study.record.write_report"):
+    with mock.patch("actbench.report.page.write_report"):
         run_study(graph, launcher, only=["large"])
     trained = [task.recipe for task in launcher.tasks if task.recipe.seed != GRID_SEED]
     rates = {(recipe.name, recipe.model.activation.name): recipe.optimizer.lr for recipe in trained}

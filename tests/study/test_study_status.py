@@ -99,7 +99,7 @@ def test_the_status_shows_every_state(path, monkeypatch, capfd):
     assert status(study)[0].state == "interrupted"
     with claim(raf.folder) as writer:
         writer.fail("no room")
-    monkeypatch.setattr("actbench.study.record.write_report", mock.Mock())
+    monkeypatch.setattr("actbench.report.page.write_report", mock.Mock())
     monkeypatch.setattr("actbench.cli.study.sleep", lambda seconds: carry_out(path))
     assert f"{raf.id}: no room" in command("study", "status", path, "--watch").stdout
     table = capfd.readouterr().out

@@ -40,7 +40,7 @@ def tiny_ladder(tiny_recipe, write, monkeypatch):
     for constant, value in {"TIMED_STEPS": 1, "TIMED_RUNG_STEPS": 1, "START_S": 54}.items():
         monkeypatch.setattr(timing, constant, value)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
 
 
 @pytest.mark.slow

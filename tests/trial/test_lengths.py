@@ -57,7 +57,7 @@ def known_losses(tiny_recipe, write, monkeypatch):
     monkeypatch.setattr(Pretraining, "_validation_loss", loss)
     monkeypatch.setattr("actbench.trial.stages.seconds_of_step", lambda *arguments: 1.0)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
 
 
 @pytest.mark.slow

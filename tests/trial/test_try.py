@@ -44,7 +44,7 @@ def loud_silu(x):
 def _here(write, monkeypatch):
     """A user's functions in the working folder, tasks in this process, and no report."""
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.study.record.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.report.page.write_report", lambda *arguments: None)
     write(f"{FUNCTIONS}\ngelu = swiglu = squared\n", "mine.py")
 
 
@@ -104,7 +104,7 @@ def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_
     assert quiet["matched"] == {"input_scale": 1, "output_scale": 4, **level} and 0 < quiet["p"] <= 1
     assert loud["matched"]["runs"] == silu["matched"]["runs"] != silu["runs"]
     assert loud["matched"]["input_scale"] == pytest.approx(silu["matched"]["input_scale"] / 2, rel=1e-3)
-    monkeypatch.setattr("actbench.study.record.write_report", write_report)
+    monkeypatch.setattr("actbench.report.page.write_report", write_report)
     assert "quiet_gelu is a rescaled gelu, so there is nothing new to test" in command(*words).stdout
     (folder,) = Path("runs").glob("try-*")
     for name in ("report.html", "report.md"):
