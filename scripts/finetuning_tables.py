@@ -17,7 +17,7 @@ def tables() -> dict[str, str]:
 
 def _sts_b() -> str:
     """The README's BERT with and without pre-training. A cell has the mean and range over the pre-training seeds."""
-    runs = read_rows("bert-pairs-follow-ups")
+    runs = read_rows("bert-pairs-built-in-follow-ups")
     text = "| 100 examples | all examples |\n|---|---:|---:|\n"
     titles = {"bert-pairs": setup_of("nano/bert-pairs").description, "bert-untrained": "the same BERT, no pre-training"}
     for model, title in titles.items():

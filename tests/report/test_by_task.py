@@ -165,6 +165,14 @@ def test_an_activation_that_lacks_a_task_has_no_mean(tmp_path):
     assert table.rows[1].cells == ("silu", "–", "51.0", "–", "–", "too few seeds")
 
 
+def test_a_task_with_two_metrics_names_both(tmp_path):
+    parent = model(tmp_path, "gelu")
+    cola, stsb = tuned(parent, {"cola": 60, "stsb": 70})
+    stsb.info["task"]["metrics"], stsb.summary["headline"]["metric"] = ["pearson", "spearman"], "mean"
+    (table,) = suite_tables(compare_runs([parent, cola, stsb], "gelu"))
+    assert "The metric is accuracy on CoLA; the mean of pearson and spearman on STS-B." in table.notes
+
+
 def test_shared_draws_are_named_beside_the_table(tmp_path):
     runs = []
     for parent in fake_runs.pairs(tmp_path, seeds=2, layers=1, steps=5):

@@ -50,6 +50,7 @@ def test_every_file_of_paired_runs_is_in_the_table():
     in_table |= {name for source in SOURCES for name in source.more}
     files = {path.name.removesuffix("-runs.csv") for path in RESULTS.glob("*-runs.csv")}
     one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
+    one_activation |= {"bert-pairs-built-in"}
     settings = {"ladder-rates", "polycom-rates", "polynorm-settings", "polynorm-rates", "raft-sizes-decay"}
     settings |= {"polycom-sizes-check", "raft-sizes-check"}
     same_runs = {"findings-epyc", "findings-python-3.14"}  # the seeds of `findings`, in another environment
