@@ -154,8 +154,9 @@ def lr_at_edge_of_grid(comparison: Comparison) -> str:
     """At too low a learning rate, the activation that learns sooner wins, even if it would lose once both are tuned."""
     for each in _both_sides(comparison):
         if each.lr_at_edge is not None:
-            best = f"the best learning rate of {each.activation}, {each.lr_at_edge:g}, is at the edge of its grid"
-            return f"{best}. Add learning rates beyond it"
+            key, lr = each.lr_at_edge
+            best = f"the best learning rate of {each.activation}, {lr:g}, is at the edge of its grid"
+            return f"{best}. Add values of {key} beyond it"
     return ""
 
 

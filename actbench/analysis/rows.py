@@ -84,7 +84,7 @@ class Observation:
     conditions: Mapping[str, Hashable] = field(default_factory=dict)  # must be equal in all runs; messages quote keys
     from_checkpoint: bool = False  # the model is a published checkpoint, and so has no pre-training seed
     has_biases: bool | None = None  # whether the linear layers of its feed-forward blocks have biases
-    lr_at_edge: float | None = None  # its best learning rate, if that is the lowest or the highest one tried
+    lr_at_edge: tuple[str, float] | None = None  # the key and value of a best learning rate at an end of its grid
     loss_rise: float = 0.0  # on a repeated corpus: the final validation loss minus the lowest one; NaN if unknown
     loss_gap: float = 0.0  # after many epochs: the final validation loss minus the training loss
     is_constant: bool = False  # it gives the same answer to every example

@@ -39,8 +39,8 @@ class Grids:
         """Whether several learning rates were tried for the run."""
         return len(_lrs(self.of(run))) > 1
 
-    def lr_at_edge(self, run: Run) -> float | None:
-        """Returns a best learning rate of the run's grid that is the lowest or the highest of several, if any."""
+    def lr_at_edge(self, run: Run) -> tuple[str, float] | None:
+        """Returns the key and value of a best learning rate that is the lowest or the highest of several, if any."""
         grid = self.of(run)
         finished = [each for each in grid if each.is_finished]
         if not finished:
@@ -50,7 +50,7 @@ class Grids:
             lr_of = attrgetter(f"recipe.{key}")
             lrs = set(map(lr_of, grid)) - {None}
             if len(lrs) > 1 and lr_of(best) in (min(lrs), max(lrs)):
-                return lr_of(best)
+                return key, lr_of(best)
         return None
 
     def _key(self, run: Run) -> tuple[str, str]:

@@ -9,7 +9,13 @@ from support import fake_runs
 
 
 @pytest.mark.parametrize(
-    ("best", "at_edge"), [((2e-3, 0.02), None), ((4e-3, 0.02), 4e-3), ((2e-3, 0.01), 0.01), ((2e-3, 0.04), 0.04)]
+    ("best", "at_edge"),
+    [
+        ((2e-3, 0.02), None),
+        ((4e-3, 0.02), ("optimizer.lr", 4e-3)),
+        ((2e-3, 0.01), (COEFFICIENT_LR_KEY, 0.01)),
+        ((2e-3, 0.04), (COEFFICIENT_LR_KEY, 0.04)),
+    ],
 )
 def test_either_learning_rate_can_be_at_an_edge(tmp_path, best, at_edge):
     runs = []

@@ -189,6 +189,7 @@ def test_a_best_learning_rate_at_the_edge_of_its_grid_is_named_on_the_last_scree
     tuning = [run for name in losses for run in fake_runs.grid(tmp_path, name, losses[name], **SMALL)]
     ending = screen(compare_runs(fake_runs.pairs(tmp_path, **SMALL), "gelu", tuning_runs=tuning))
     assert "No verdict on raf: the best learning rate of gelu, 0.001, is at the edge of its grid" in ending
+    assert "Add values of optimizer.lr beyond it" in ending
 
 
 def test_a_note_keeps_the_users_spelling(tmp_path):
