@@ -112,6 +112,7 @@ SOURCES = [
     ),
     # The GPTs of `try`
     Source("transfer-lasting"),
+    Source("transfer-lasting-built-in", BUILT_IN, studies=("transfer-lasting",)),
     Source("length", more=("try-relu2", "try-x-gelu")),
     Source("try-x-gelu-built-in", BUILT_IN, studies=("controls-quiet", "length")),
     Source("length-doubled"),
