@@ -15,7 +15,6 @@ from pathlib import Path
 from pkgutil import resolve_name
 from statistics import fmean
 from typing import Any, NamedTuple
-from unittest.mock import patch
 
 from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneSettings
@@ -60,7 +59,7 @@ class Gate:
         self._wait()
 
     def after_optimizer_steps(self) -> AbstractContextManager[object]:
-        """Within the block, every optimiser step calls `step_done`."""
+        """Within the block, every optimiser step calls `step_done`. This works with any training loop."""
         from torch.optim.optimizer import register_optimizer_step_post_hook
 
         return register_optimizer_step_post_hook(lambda *_: self.step_done())
@@ -88,14 +87,7 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
     keep_freed_memory()
     from actbench.training import plan, pretrain
 
-    train_step = pretrain.Pretraining.train_step
-
-    def counted(loop: pretrain.Pretraining) -> object:  # a step that a CUDA graph replays calls no optimiser's hook
-        result = train_step(loop)
-        gate.step_done()
-        return result
-
-    with patch.object(pretrain.Pretraining, "train_step", counted), muted():
+    with gate.after_optimizer_steps(), muted():
         run = pretrain.pretrain(plan.plan(recipe, folder), resume=False)
     losses = [row["loss"] for row in run.metrics() if row["kind"] == "train"]
     return {"loss": final_loss(losses), "run": run.folder, "precision": run.info["hardware"]["precision"]}

@@ -194,7 +194,6 @@ class Stopwatch:
 
     def __init__(self, step: TrainingStep):
         self.step = step
-        step.cuda_graph.is_enabled = False  # a replayed step has no phases
         self.seconds: dict[str, float] = defaultdict(float)
         methods = [
             ("data", step, "micro_batches"),

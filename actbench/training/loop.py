@@ -1,8 +1,7 @@
 """The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save.
 
 Begin with `Loop.run` and `Loop.train_step`. The parts of a training step are defined in module.py.
-The fallback from torch.compile to eager mode is in runtime/compiler_guard.py, and the replay of a step on a GPU in
-runtime/cuda_graph.py.
+The fallback from torch.compile to eager mode is in runtime/compiler_guard.py.
 
 A step only queues work for the device, and reads nothing back. The loop waits for the device in `_catch_up`, before it
 logs, validates or saves.
@@ -34,7 +33,6 @@ from actbench.training.divergence import UpdateGuard, watch_finite
 from actbench.training.module import RecipeModule
 from actbench.training.optimization.optimizer import move_learning_rates, optimizer_dtype
 from actbench.training.runtime.compiler_guard import CompilerGuard
-from actbench.training.runtime.cuda_graph import StepGraph, can_capture
 from actbench.training.runtime.distributed import average_unsharded_gradients
 from actbench.training.runtime.footprint import possible_oom_splits
 from actbench.training.runtime.hardware import Hardware
@@ -53,7 +51,6 @@ class Loop(ABC):
 
     saves_regularly = True  # if False, a checkpoint is saved on a signal but not at regular intervals
     saves_on_failure = True
-    has_fixed_shapes = True  # all batches have one shape, as a CUDA graph requires
     how_to_resume = "--resume continues from there"
     compile_key = "hardware.compile"  # the setting that turns compilation on, as error messages name it
     loggers: Sequence[Logger] = ()
@@ -75,9 +72,6 @@ class Loop(ABC):
         self.optimizer = module.configure_optimizers()
         move_learning_rates(self.optimizer, fabric.device)
         self.guard = UpdateGuard(self.optimizer, fabric.device)
-        self.cuda_graph = StepGraph(
-            module, self.guard, is_enabled=self.has_fixed_shapes and can_capture(module, hardware)
-        )
         self._n_losses_before: list[int] = []  # the length of `module.losses` before each step since `_catch_up`
         # Weights with sparse gradients, which occur only in fine-tuning. AdamW does not accept sparse gradients, so
         # `forward_backward` makes them dense.
@@ -183,17 +177,14 @@ class Loop(ABC):
         self._n_losses_before.append(len(module.losses))
         batches = self.fabric.to_device(self.micro_batches(self.step))
         module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets learning rates
-        if self._unfreezes:
-            self.cuda_graph.discard()
-        grad_norm, coefficient_grads = self.cuda_graph.run(self.update, batches)
+        grad_norm, coefficient_grads = self.update(batches)
         self.step += 1
         return grad_norm, coefficient_grads
 
     def update(self, batches: list[Batch]) -> tuple[Tensor, Gradients]:
         """The device's work in a step: forward, backward, clip, update. Returns the same as `train_step`."""
         self.compute_gradients(batches)  # calls `forward_backward`
-        may_validate = self._may_validate_after_step or self.cuda_graph.is_enabled  # a graph stands for later steps too
-        coefficient_grads = gradients(self.model) if may_validate else {}
+        coefficient_grads = gradients(self.model) if self._may_validate_after_step else {}
         return self.apply_gradients(), coefficient_grads
 
     def apply_gradients(self) -> Tensor:
@@ -280,12 +271,8 @@ class Loop(ABC):
         """Whether what follows this step depends on its results: a record of the run, or unfreezing parameters."""
         sections = (self.recipe.logging, self.recipe.validation, self.recipe.checkpoint)
         is_due = any(self._due(section.every_steps) for section in sections)
-        return is_due or self._unfreezes or self.hardware != self.recorded_hardware
-
-    @property
-    def _unfreezes(self) -> bool:
-        """Whether some parameters start to train once `step` steps are done."""
-        return any(group["unfreeze_after"] == self.step for group in self.optimizer.param_groups)
+        unfreezes = any(group["unfreeze_after"] == self.step for group in self.optimizer.param_groups)
+        return is_due or unfreezes or self.hardware != self.recorded_hardware
 
     def _catch_up(self) -> None:
         """Waits until the device has taken all queued steps. Raises Diverged if a gradient was not finite."""
@@ -318,7 +305,6 @@ class Loop(ABC):
 
     def _validate_if_due(self, stop: Stop) -> None:
         if self.validation_due:
-            self.cuda_graph.discard()  # validation needs its memory, and may replace a tensor that a module has cached
             with self.interruptible(stop):
                 self.validate(self.coefficient_grads)
             self.validation_due = False

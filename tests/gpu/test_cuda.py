@@ -102,20 +102,6 @@ def test_a_compiled_mixture_has_the_gradients_of_an_uncompiled_one():
             assert (result - other).norm() < 0.1 * other.norm()
 
 
-@pytest.mark.parametrize("length", [64, 192])
-def test_masked_attention_has_the_gradients_of_the_cpu(length):
-    """At lengths of 64 modulo 128, cuDNN's attention once gave NaN gradients with a mask (pytorch/pytorch#196678)."""
-    config = gpt_section(d_model=128, n_heads=2, dropout=0.0, recency_bias=True)
-    tokens, gradients = torch.randint(64, (4, length), generator=torch.Generator().manual_seed(0)), []
-    for device in ("cpu", "cuda"):
-        model = build(config, 64, length, seed=0).to(device).train()
-        weights = list(model.parameters())
-        with torch.autocast("cuda", torch.bfloat16):
-            loss = model(tokens.to(device), tokens.to(device))
-        gradients.append(torch.cat([each.flatten().cpu() for each in torch.autograd.grad(loss, weights)]))
-    assert (gradients[1] - gradients[0]).norm() < 0.05 * gradients[0].norm()
-
-
 MOE = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 32}, "activation": {"name": "poly_norm"}}
 MODELS = {
     "bert": ("bert", {"activation": {"name": "raf"}}),

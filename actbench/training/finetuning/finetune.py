@@ -120,7 +120,6 @@ class Finetuning(Loop):
     """One fine-tuning run. It validates on the selection set after each epoch, and tests the best epoch's weights."""
 
     saves_regularly = False  # a run is short, and its checkpoint is large
-    has_fixed_shapes = False
     how_to_resume = HOW_TO_RESUME
     compile_key = "compile"
     best_file: IO[bytes]  # open during `train`

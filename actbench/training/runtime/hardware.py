@@ -285,7 +285,7 @@ def seed_generators(seed: int, device: torch.device) -> None:
     """Seeds the generators of torch that a model on this device may draw from."""
     # torch.manual_seed would format a stack trace for each kind of GPU that is not in use: 2 ms in every step.
     torch.default_generator.manual_seed(seed)
-    if device.type == "cuda" and not torch.cuda.is_current_stream_capturing():  # a captured step draws nothing
+    if device.type == "cuda":
         torch.cuda.manual_seed(seed)
     elif device.type == "mps":
         torch.mps.manual_seed(seed)
