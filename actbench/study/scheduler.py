@@ -13,6 +13,7 @@ from pathlib import Path
 from actbench.errors import BadInput
 from actbench.messages import log
 from actbench.report.numbers import duration, plural
+from actbench.report.tables.by_task import metric_name
 from actbench.store import Run, claim
 from actbench.study.graph import Graph
 from actbench.study.node import Node
@@ -236,7 +237,7 @@ def _summary(runs: list[Run]) -> str:
         return "imported"
     if "validation_loss" in summary:
         return f"validation loss {summary['validation_loss']:.4f} after {summary['seconds']:.0f} s"
-    metric, value = summary["headline"]["metric"], summary["headline"]["value"]
+    metric, value = metric_name(runs[0]), summary["headline"]["value"]
     remark = " (a constant answer)" if n_constant else ""
     if value is None:
         return f"{metric} not finite"

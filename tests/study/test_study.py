@@ -206,6 +206,13 @@ def test_a_result_that_is_not_finite_is_printed_as_such(tmp_path):
     assert _summary([evaluated]) == "perplexity not finite"
 
 
+def test_the_mean_of_two_metrics_is_printed_with_their_names(tmp_path):
+    tuned = fake_runs.finetune(tmp_path, fake_runs.pretrain(tmp_path), score=0.5)
+    tuned.info["task"]["metrics"] = ["accuracy", "f1"]
+    tuned.summary["headline"]["metric"] = "mean"
+    assert _summary([tuned]) == "the mean of accuracy and f1 50.00%"
+
+
 def test_only_a_score_is_printed_in_percent(tmp_path):
     parent = fake_runs.pretrain(tmp_path, layers=1, steps=20)
     tuned, evaluated = fake_runs.finetune(tmp_path, parent, score=0.5), fake_runs.perplexity(tmp_path, parent)

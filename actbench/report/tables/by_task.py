@@ -150,7 +150,8 @@ def _heading(task: str, run: Run) -> str:
     return " ".join([title, *(mark for mark in marks if mark.endswith("-shot"))])
 
 
-def _metric_name(run: Run) -> str:
+def metric_name(run: Run) -> str:
+    """The name of a finished run's main metric, as a sentence gives it."""
     name: str = run.summary["headline"]["metric"]
     return f"the mean of {join(run.info['task']['metrics'])}" if name == "mean" else name
 
@@ -158,7 +159,7 @@ def _metric_name(run: Run) -> str:
 def _on_tasks(suite: Suite, metric: Metric, runs: Mapping[str, Run]) -> Iterator[str]:
     """Says what each column measures, given a run of each task."""
     if metric.name == "score":
-        by_metric = grouped(runs, lambda task: _metric_name(runs[task]))
+        by_metric = grouped(runs, lambda task: metric_name(runs[task]))
         metrics = [f"{name} on {join(map(task_title, tasks))}" for name, tasks in by_metric.items()]
         yield f"The metric is {'; '.join(metrics)}."
     elif definition := wording_of(metric).definition:
