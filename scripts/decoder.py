@@ -33,7 +33,7 @@ def published() -> pd.DataFrame:
 
 
 def _by_source() -> str:
-    means = by_seed("transfer-lasting", "gpt-lasting").mean()
+    means = by_seed("transfer-lasting-built-in", "gpt-lasting").mean()
     rows = published().copy()
     rows["error"] = (rows["activation"].map(means) - rows["against"].map(means) - rows["published"]).abs()
     rows["disagreement"] = [_disagreement(row.source, row.activation, row.against) for row in rows.itertuples()]
