@@ -26,7 +26,6 @@ Baseline = str | Baselines
 
 
 def baseline_of(run: Run, baseline: Baseline) -> str:
-    """Returns the name or label of the baseline of this run's model."""
     return baseline if isinstance(baseline, str) else baseline.by_model.get(run.recipe.name, baseline.usual)
 
 

@@ -226,7 +226,6 @@ def _shared_recipe(run: Run, chosen: Sequence[str]) -> Mapping[str, object]:
 
 
 def _remove(section: dict[str, Any], dotted_key: str) -> None:
-    """Removes a key from nested sections, if it is there."""
     *path, name = dotted_key.split(".")
     for part in path:
         section = section.get(part) or {}

@@ -36,7 +36,6 @@ class Point:
         return " ".join(f"{key}={value:g}" for key, value in self.values.items() if value is not None)
 
     def facts(self) -> dict[str, object]:
-        """Returns the point as JSON data."""
         return {
             **self.values,
             "selection": self.selection if math.isfinite(self.selection) else None,

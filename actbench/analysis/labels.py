@@ -51,7 +51,6 @@ def unique_labels(labelled: Collection[tuple[str, str]]) -> dict[tuple[str, str]
 
 
 def without_scale(label: str) -> str:
-    """Returns the label of the same activation without scale matching."""
     return _without(MATCHED, label)
 
 

@@ -194,7 +194,6 @@ def _overlap(run: Run) -> float | None:
 
 
 def _with_results(cohort: Cohort) -> Cohort:
-    """Returns the cohort with only the runs that have a result."""
     variants = []
     for variant in cohort.variants:
         if runs := {seeds: run for seeds, run in variant.runs.items() if has_result(run)}:

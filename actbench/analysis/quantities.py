@@ -32,7 +32,6 @@ MATRICES: dict[Quantity, str] = {"rank_up": "in", "rank_down": "out"}  # as anal
 
 
 def main_quantity(task: str | None) -> Quantity:
-    """Returns "score" for a run on a task, and "loss" otherwise."""
     return "loss" if task is None else "score"
 
 
@@ -57,7 +56,6 @@ def values_of(run: Run) -> dict[Quantity, float]:
 
 
 def has_result(run: Run) -> bool:
-    """Whether the run is finished, with a finite result."""
     return run.status == "finished" and ("task" not in run.info or run.summary["headline"]["value"] is not None)
 
 

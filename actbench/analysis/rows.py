@@ -181,12 +181,10 @@ class Comparison:
 
 
 def finished(observations: Iterable[Observation]) -> list[Observation]:
-    """Returns the observations that have a value."""
     return [each for each in observations if each.status == "finished"]
 
 
 def runs_of(observations: Iterable[Observation]) -> list[Run]:
-    """Returns the run folders of the observations that have a value."""
     return [each.run for each in finished(observations) if each.run is not None]
 
 

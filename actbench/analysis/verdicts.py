@@ -38,7 +38,6 @@ def verdict_on(interval: Interval | None, better: Direction | None, margin: floa
 
 
 def lies_within(interval: Interval | None, margin: float | None) -> bool:
-    """Whether the whole interval lies within ± the margin."""
     return interval is not None and margin is not None and max(map(abs, interval)) < margin
 
 

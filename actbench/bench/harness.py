@@ -147,7 +147,6 @@ class SideProcess:
         return answer
 
     def close(self) -> None:
-        """Kills the process and its children."""
         assert self.process.pid
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
@@ -182,7 +181,6 @@ def take_turns_in_processes(
 
 
 def unknown(noun: str, words: Iterable[str], known: Collection[str], option: str = "") -> list[Problem]:
-    """Returns a problem for each unknown word, suggesting the closest known one."""
     return [Problem(f"unknown {noun} '{w}'", option, hint=unknown_name_hint(w, known)) for w in words if w not in known]
 
 

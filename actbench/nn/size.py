@@ -38,7 +38,6 @@ def size(config: BertSection | GptSection, vocab_size: int, length: int) -> dict
 
 
 def with_gelu(config: BertSection | GptSection) -> BertSection | GptSection:
-    """Returns the config with GELU in place of every activation, and with softmax attention."""
     return config.model_copy(update={"activation": GELU, "activation_overrides": (), "attention": "softmax"})
 
 

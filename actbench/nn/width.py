@@ -169,7 +169,6 @@ def is_matched(config: BertSection | GptSection, spec: ActivationSpec) -> bool:
 
 
 def with_resized_blocks(config: BertSection | GptSection, resize: bool = True) -> BertSection | GptSection:
-    """Returns the config with the option RESIZE set to `resize` in each block that `needs_resizing`."""
     return with_layer_specs(config, lambda spec: _with_resize_option(config, spec, resize))
 
 

@@ -45,7 +45,6 @@ def _late_changes(results: Results) -> Iterator[str]:
 
 
 def missing_runs(results: Results) -> Iterator[str]:
-    """Yields a caveat on the runs that have failed, have not finished, or have not started."""
     statuses = Counter(run.status for run in results.runs if not run.is_finished)
     missing = [f"{number} {status}" for status, number in sorted(statuses.items())]
     if results.plan.not_begun:

@@ -58,7 +58,6 @@ class JudgedClaim:
 
 
 def judged_claims(results: Results) -> list[JudgedClaim]:
-    """Judges each of the study's claims."""
     plan = results.plan
     return [JudgedClaim(each, judge(each, results), preregistered_at(each, plan.statements)) for each in plan.claims]
 

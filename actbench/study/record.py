@@ -77,7 +77,6 @@ def is_imported(folder: Path) -> bool:
 
 
 def as_json(record: StudyRecord) -> bytes:
-    """Serialises the record as the contents of `study.json`."""
     return TypeAdapter(StudyRecord).dump_json(record, indent=1) + b"\n"
 
 

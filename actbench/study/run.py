@@ -64,7 +64,6 @@ class Outcome:
     results: Results | None = field(default=None, compare=False, repr=False)
 
     def facts(self) -> dict[str, object]:
-        """Returns the outcome as JSON data."""
         report = None if self.report is None else str(self.report)
         return {"report": report, "finished": self.finished, "failed": self.failed}
 

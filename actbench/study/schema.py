@@ -106,7 +106,6 @@ class Study(Section):
     needs its own `stated-NAME.json`"""
 
     def baseline_of(self, model: str | None) -> str:
-        """The baseline of the recipe with this name."""
         return self.baselines.get(model or "", self.baseline)
 
     @property

@@ -111,7 +111,6 @@ class Loop(ABC):
 
     @property
     def progress(self) -> float:
-        """The fraction of the budget that is used up."""
         return budget_used(self.recipe, self.step, self.seconds - self.start_up)
 
     def train(self, state: checkpoint.State | None) -> None:

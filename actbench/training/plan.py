@@ -84,7 +84,6 @@ class Plan:
     code: dict[str, str] | None = None  # hashes of the user's activation code, as used to compute the name of `folder`
 
     def micro_batches(self, step: int) -> list[Batch]:
-        """Returns the training batch of a step as `batch.accumulate` micro-batches."""
         count = self.recipe.batch.accumulate
         return [self.stream.batch(step * count + index) for index in range(count)]
 

@@ -41,7 +41,6 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
 
 
 def activation_inputs(model: Bert | Gpt, planned: Plan) -> dict[str, Tensor]:
-    """Returns a sample of each activation's inputs on validation data."""
     per_process = planned.stream.batch_size // planned.hardware.processes  # a larger batch may not fit a device
     batch = next(fixed_batches(planned.validation, per_process, limit=16))
     return sample_inputs(model, batch, planned.hardware.autocast())

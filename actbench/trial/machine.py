@@ -43,7 +43,6 @@ class Machine:
         return default_jobs(recipes) if self.is_local else 1
 
     def open_launcher(self, graph: Graph) -> launchers.Launcher:
-        """Returns a launcher for the graph's runs."""
         options = dict(self.options)
         if self.is_local:
             recipes = {node.model: node.plan.recipe for node in graph.nodes}
@@ -61,5 +60,4 @@ def check_disk(folder: Path, n_bytes: float, hint: str) -> None:
 
 
 def disk_size(n_bytes: float) -> str:
-    """Formats a size in GB or MB."""
     return f"{n_bytes / 1e9:,.1f} GB" if n_bytes >= 1e9 else f"{n_bytes / 1e6:,.1f} MB"

@@ -91,7 +91,6 @@ class Trial:
 
     @property
     def recipes(self) -> list[Recipe]:
-        """The recipe of each setting."""
         return [setting.recipe for setting in self.settings]
 
     @cached_property

@@ -69,7 +69,6 @@ def name_of(metric: str, present: Collection[str]) -> str:
 
 
 def first_of(names: Sequence[str], present: Collection[str]) -> str:
-    """The first of the names that is present, or ""."""
     return next((name for name in names if name in present), "")
 
 

@@ -19,7 +19,6 @@ OUTLIER = 0.2  # relative to a variant's median; seeds change a language model's
 
 
 def counted(runs: Iterable[LoggedRun]) -> list[LoggedRun]:
-    """The runs that have no fault."""
     return [run for run in runs if not run.fault]
 
 

@@ -39,7 +39,6 @@ class Formula:
     error: float
 
     def at(self, x: Tensor) -> Tensor:
-        """Evaluates the formula at `x`."""
         return evaluate(self.expression, x=x)
 
 

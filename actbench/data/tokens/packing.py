@@ -298,7 +298,6 @@ def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction:
 
 
 def cached_tokenizer(tokenizer: Tokenizer, owner: str) -> Path:
-    """Returns a file in the cache that holds the tokenizer."""
     content = tokenizer.to_str()
 
     def build(folder: Path, _: Path) -> dict[str, Any]:

@@ -33,7 +33,6 @@ def has_token_files(corpus: FilesCorpus) -> bool:
 
 
 def no_tokenizer(source: Source) -> BadInput:
-    """Returns the error for token files without a `tokenizer.file`."""
     first = source.token_files[0]
     hint = "set tokenizer.file: hf:gpt2 for GPT-2's, or a tokenizer.json, SentencePiece .model or nanoGPT's meta.pkl"
     if (meta := first.with_name("meta.pkl")).is_file():

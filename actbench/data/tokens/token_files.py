@@ -98,7 +98,6 @@ class TokenFile:
         return np.frombuffer(data, self.dtype)
 
     def blocks(self) -> Iterator[np.ndarray]:
-        """Yields all ids, READ_AT_ONCE at a time."""
         for start in range(0, self.length, READ_AT_ONCE):
             yield self.read(start, min(start + READ_AT_ONCE, self.length))
 

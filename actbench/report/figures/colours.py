@@ -71,12 +71,10 @@ def _spare_colour(name: str, taken: Iterable[str]) -> str:
 
 
 def variant_colours(variants: Iterable[tuple[str, Variant]]) -> dict[str, str]:
-    """A colour for each (name, variant)."""
     return colours((name, variant.first.activation) for name, variant in variants)
 
 
 def activation_colours(results: Results) -> dict[str, str]:
-    """A colour for each activation that has a run."""
     return colours((each.activation, each.run.activation) for each in results.observations if each.run)
 
 

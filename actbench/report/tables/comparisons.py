@@ -60,7 +60,6 @@ def differences_table(
 
 
 def correction_notes(comparisons: Sequence[Comparison]) -> list[str]:
-    """Returns a note on the correction for multiple comparisons, if any row has one."""
     n_tests = max((each.tests for each in comparisons), default=1)
     if n_tests == 1:
         return []

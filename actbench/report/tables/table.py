@@ -42,18 +42,15 @@ class Column:
     show: Callable[[Any], str]
 
     def cell(self, row: Mapping[str, Any]) -> str:
-        """The row's value as text."""
         value = value_at(row, self.key or self.title)
         return NOTHING if value is None else self.show(value)
 
 
 def text(title: str, key: Key = "", show: Callable[[Any], str] = str) -> Column:
-    """A column of text."""
     return Column(title, False, key, show)
 
 
 def number(title: str, key: Key = "", show: Callable[[Any], str] = str) -> Column:
-    """A column of numbers."""
     return Column(title, True, key, show)
 
 

@@ -68,5 +68,4 @@ def _coefficient_settings(recipe: Recipe) -> object:
 
 
 def _has_any_coefficients(recipe: Recipe) -> bool:
-    """Whether any activation of the recipe's model has coefficients."""
     return any(has_coefficients(spec.name, spec.options) for spec in placement(recipe.model).values())

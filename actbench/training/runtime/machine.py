@@ -62,7 +62,6 @@ def visible_gpus() -> list[str]:
 
 
 def gpu_bytes() -> int:
-    """The memory of the first visible GPU."""
     import torch
 
     return int(torch.cuda.get_device_properties(0).total_memory)
