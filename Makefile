@@ -20,6 +20,7 @@ install: $(TOOLS)  ## Create .venv with actbench's pinned dependencies and the d
 $(INSTALLED): pyproject.toml constraints.txt
 	@$(PYTHON) $(IS_SUPPORTED) || { echo "actbench's pinned dependencies need Python 3.14 or 3.15: install one of these versions, or give PYTHON=path/to/python" >&2; exit 2; }
 	@[ ! -e $(BIN)/python ] || $(BIN)/python $(IS_SUPPORTED) || { echo "$(VENV) uses a Python other than 3.14 or 3.15: remove it with 'make clean'" >&2; exit 2; }
+	@echo "Installing actbench and PyTorch into $(VENV). This takes a few minutes, and prints no progress."
 	$(PYTHON) -m venv $(VENV)
 	$(INSTALL) -e .
 	@touch $@

@@ -14,7 +14,7 @@ Direction = Literal["lower", "higher"]
 FEWEST_SEEDS = 2  # the minimum for a verdict: a t-interval needs two values
 DEFAULT_SEEDS = 6  # with fewer, an interval is wide, and relies on the differences being normally distributed
 MARGIN = 0.005  # nats, or 0.5% in perplexity: about the smallest gain that persists in published long runs
-EARLY_GAIN_CAVEAT = "An early gain may fade: only a comparison of two training lengths shows whether it persists."
+LENGTH_CAVEAT = "A gain may fade with longer training."
 SIGNIFICANT: tuple[Verdict, ...] = ("better", "worse", "lower", "higher")
 WORDS = {"level": "equivalent", "not shown": "inconclusive", "not supported": "inconclusive"}
 

@@ -185,13 +185,14 @@ def perplexity(
             facts["trained_share"] = text.trained_share()
         results.append({key: facts.get(key) for key in keys})
         rows.append(_perplexity_row(results[-1], is_published=measured[done.folder].imported))
-    _print(results, PERPLEXITY, rows, as_json)
+    columns = tuple(key for key in PERPLEXITY if any(result[key] is not None for result in results))
+    _print(results, columns, [[row[key] for key in columns] for row in rows], as_json)
     if not as_json:
         for result in results:
             _print_why_no_bits(result["run"], result["tokenizer_drops"])
 
 
-def _perplexity_row(result: dict[str, Any], *, is_published: bool) -> list[str]:
+def _perplexity_row(result: dict[str, Any], *, is_published: bool) -> dict[str, str]:
     """Returns a result's table cells. The corpus cell warns of unknown tokens and of overlap with the training data."""
     from actbench.config.corpus import MAX_OVERLAP_FRACTION
     from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN
@@ -203,7 +204,7 @@ def _perplexity_row(result: dict[str, Any], *, is_published: bool) -> list[str]:
         cells["text"] += " (may be training data)"
     if (result["unknown_share"] or 0) > TOLERATED_UNKNOWN:
         cells["text"] += f" ({result['unknown_share']:.0%} unknown to the tokenizer)"
-    return list(cells.values())
+    return cells
 
 
 def _print_why_no_bits(model: object, lost: Any) -> None:

@@ -1,5 +1,6 @@
 """`actbench runs`: list, compare, share and remove runs."""
 
+import shlex
 import sys
 from pathlib import Path
 from typing import Annotated
@@ -240,7 +241,8 @@ def export(
 
         studies, in_part = studies_of(chosen)
         for name in in_part:
-            log.info(f"note: these are only some runs of {name}; for its tables, use: actbench study export {name}")
+            remedy = _command("study export", name, runs)
+            log.info(f"note: these are only some runs of {name}; for its tables, use: {remedy}")
     facts = archive.export(
         chosen, output, weights=not no_weights, checkpoints=with_checkpoints, keep_paths=keep_paths, studies=studies
     )
@@ -295,11 +297,11 @@ def import_(
         print("\n".join(facts["imported"]), flush=True)
     if facts["with_code"]:
         for name in studies or facts["with_code"]:
-            remedy = f"read its activation-*, then allow it with: actbench runs trust {name}"
+            remedy = f"read its activation-*, then allow it with: {_command('runs trust', name, runs)}"
             log.info(f"{name} contains Python code: {remedy}")
     for name in facts["studies"]:
         if name in studies:
-            log.info(f"for the study's tables: actbench study report {name}")
+            log.info(f"for the study's tables: {_command('study report', name, runs)}")
         else:
             log.info(f"{runs / name} exists and was kept; to import the archive's study, give --runs another folder")
 
@@ -334,7 +336,7 @@ def trust(
         names = [*record["runs"], *record["tuning_runs"], *record["shorter"].values()]
         members = [folder.parent / Path(name).name for name in names]
         of_studies += [Run(member) for member in members if (member / "run.json").is_file()]
-        log.info(f"{folder.name}: its code and that of its runs may run")
+        log.info(f"{folder.name}: trusted, with all its runs")
     for imported in (*trusted, *of_studies):
         (imported.folder / UNTRUSTED_MARKER).unlink(missing_ok=True)
         if updated_code:
@@ -366,3 +368,8 @@ def import_hf(
 
 app.command()(compare)
 app.command()(test)
+
+
+def _command(command: str, name: str, runs: Path) -> str:
+    """A command to paste, for the run or study with this name in the folder `runs`."""
+    return f"actbench {command} {shlex.join([name] if runs == RUNS else [name, '--runs', str(runs)])}"

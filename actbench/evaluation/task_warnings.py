@@ -49,7 +49,7 @@ def _truncation_hint(run: Run, settings: FinetuneSettings, longest: int) -> str:
     context = run.recipe.finetuning_length
     if settings.length >= context:
         key = "finetuning.length" if context > run.recipe.context_length else "batch.length"
-        return f"the longest has {longest:,}, and the model was pre-trained with a {key} of only {context}"
+        return f"the longest has {longest:,}, and the pre-training recipe has {key}: {context}"
     if longest <= context:
         return f"fine-tuning with --set length={longest} avoids truncation"
     return f"the longest has {longest:,}; fine-tuning with --set length={context} uses the model's full context"

@@ -62,7 +62,7 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
     tokens = max(run.summary["tokens"] for run in runs)
     on_text = any(recipe.corpus.source != "recall" for recipe in recipes)  # ReBased's models of recall are small too
     if on_text and (parameters < PAPER_PARAMETERS or tokens < PAPER_TOKENS):
-        yield "These are small-scale results: the papers train at least 100 M parameters on billions of tokens."
+        yield "These are small-scale results: papers usually train 100 M parameters or more on billions of tokens."
     if any(map(_has_builtin_text, recipes)):
         yield "The built-in corpus is small and of one genre, not a general pre-training corpus."
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from actbench.analysis.cohorts import size_with_gelu
 from actbench.analysis.results import Results
 from actbench.analysis.sizes import size_trends
-from actbench.analysis.verdicts import EARLY_GAIN_CAVEAT
+from actbench.analysis.verdicts import LENGTH_CAVEAT
 from actbench.report.answers import added_comparisons, sentences, study_note, without_baseline
 from actbench.report.caveats import missing_runs
 from actbench.report.claims import claims_table, judged_claims
@@ -50,4 +50,4 @@ def _training_length(results: Results) -> list[str]:
     if not steps:
         return []
     lengths = join(f"{value_range(of_model)} steps of {model}" for model, of_model in steps.items())
-    return [f"Measured after {lengths}. {EARLY_GAIN_CAVEAT}"]
+    return [f"Measured after {lengths}. {LENGTH_CAVEAT}"]

@@ -27,7 +27,7 @@ from actbench.report.numbers import count, join, millions, plural, value_range
 from actbench.report.quantities import measured, task_marks
 from actbench.report.spelling import spelled, task_title
 from actbench.report.tables.latex import latex
-from actbench.report.tables.setup import TOKENIZERS, corpus_in_words
+from actbench.report.tables.setup import TOKENIZERS, Default, corpus_in_words, other_settings
 from actbench.report.tables.table import markdown, value_at
 from actbench.store import Run
 
@@ -126,6 +126,8 @@ def _activations(results: Results, models: Sequence[Model]) -> Iterator[Segment]
         if formula := declared_by(run).formula:
             yield from (f" {spelled(name)} is ", Formula(formula), ".")
             names_gate |= {"g", "v"} <= set(re.findall("[a-zA-Z]+", formula))
+        else:
+            yield f" {spelled(name)} is defined by its source code."
     if names_gate:
         yield from (" The gate ", Formula("g"), " and the value ", Formula("v"), " are two projections of the input.")
     if resized := dict.fromkeys(label for label, run in labelled if _has_another_width(run)):
@@ -156,7 +158,9 @@ def _architecture(run: Run) -> str:
         if model.moe:
             kind += f" with {model.moe.experts} experts per layer, of which {model.moe.top_k} are active"
     shape = f"{plural(model.n_layers, 'layer')}, width {model.d_model:,}, {plural(model.n_heads, 'head')}"
-    return f"is {kind} ({shape}, {millions(run.info['model']['parameters'])} parameters)"
+    size = f"{shape}, {millions(run.info['model']['parameters'])} parameters"
+    changes = [f"{name}: {value}" for name, value in other_settings(model).items() if not isinstance(value, Default)]
+    return f"is {kind} ({'; '.join([size, *changes])})"
 
 
 def _length(run: Run) -> str:

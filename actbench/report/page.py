@@ -167,7 +167,8 @@ def _markdown(report: Report) -> str:
     for section in report.sections:
         main.append(f"## {section.heading}")
         if section.name == "methods":
-            main += [report.methods.to_markdown().strip() if report.methods else "", _bullets(report.caveats)]
+            main += [report.methods.to_markdown().strip()] if report.methods else []
+            main += ["### Caveats", _bullets(report.caveats)] if report.caveats else []
         for item in section.items:
             (appendix if item.detail else main).append(_item(item))
     return "\n\n".join(filter(None, [*main, *appendix])) + "\n"

@@ -19,6 +19,7 @@ from actbench.analysis.trials import is_gain
 from actbench.config import ActivationSpec
 from actbench.errors import strip_control_chars
 from actbench.report.ending import ending
+from actbench.report.numbers import join
 from actbench.report.sizes import scaling_table
 from actbench.report.tables.layout import wrapped
 from actbench.report.tables.table import Table, markdown
@@ -102,8 +103,10 @@ class TrialSummary:
         """Returns the final output of `actbench try`: the tables first, and the advice last."""
         lines = [table.to_text(width) for table in self._tables]
         lines += [f"Report: {self.report}", f"To reproduce: {self.trial.command}"]
+        optimizers = join(dict.fromkeys(recipe.optimizer.in_use[0].title for recipe in self.trial.recipes))
         for label, python in self.training_lines.items():
-            lines += ["", f"To train {label} from scratch in your own model:", *(f"  {each}" for each in python)]
+            heading = f"{label} won with {optimizers}. To train it from scratch in your own model:"
+            lines += ["", *wrapped(heading, width), *(f"  {each}" for each in python)]
         for each in self.advice:
             sentence, separator, command = each.partition(" actbench try ")  # a wrapped command could not be pasted
             lines += ["", *wrapped(sentence, width)]

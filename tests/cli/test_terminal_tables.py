@@ -75,7 +75,7 @@ def test_tables_of_stored_runs(shown, runs):
     shown("analyze", "coefficients", raf.folder)
     shown("runs", "list", "--runs", runs)
     shown("compare", gelu.folder, raf.folder)
-    assert "early gain may fade" in " ".join(shown("runs", "test", "--runs", runs).split())
+    assert "A gain may fade" in " ".join(shown("runs", "test", "--runs", runs).split())
 
 
 def test_facts_wrap_between_words_and_a_path_stays_whole(runs):

@@ -9,6 +9,7 @@ from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
 from support import request_files
+from support.commands import command
 from support.faults import refusal
 from support.pretraining import train
 from support.tiny import write_recipe
@@ -30,6 +31,8 @@ def test_there_are_no_bits_per_byte_without_case_and_spaces(uncased, decoder, tm
     summary = summary_of(plan_perplexity(uncased, None, tmp_path))
     assert summary["bits_per_byte"] is None and summary["tokenizer_drops"] == ["case", "accents", "white space"]
     assert summary_of(plan_perplexity(decoder, None, tmp_path))["bits_per_byte"] > 1
+    shown = command("eval", "perplexity", uncased.folder, "--runs", tmp_path).stdout
+    assert "bits_per_byte" not in shown and "bits per byte cannot be computed" in shown
 
 
 @pytest.mark.parametrize("unknown", ["<?>", None])

@@ -177,8 +177,8 @@ def test_commands_work_as_they_stand(actbench, trained, tiny_recipe, tmp_path, p
 @pytest.mark.timeout(1800)
 def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
     page = "docs/tutorial.md"
-    function, script = blocks(page, "python")
-    (tmp_path / "mine.py").write_text(function)
+    function, formula, script = blocks(page, "python")
+    (tmp_path / "mine.py").write_text(function + formula)
     (tmp_path / "train.py").write_text(re.sub(r"max_steps=\d+, warmup_steps=\d+", "max_steps=2", script))
     (tmp_path / "paper.yaml").write_text(*blocks(page, "yaml"))
     write_readers_files(tmp_path)
@@ -192,6 +192,9 @@ def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
     assert "6 paired seeds" in actbench("verdict", "logs/gelu", "logs/raf").stdout
     named = re.findall(r"^\| `(\S+\.\w+)` \|", (ROOT / page).read_text(), re.MULTILINE)
     assert len(named) == 4 and all((tmp_path / "runs" / "paper" / name).exists() for name in named)
+    methods = (tmp_path / "runs/paper/methods.tex").read_text()
+    assert r"is $x \cdot \mathrm{GELU}(x)$" in methods and "recency bias: yes" in methods
+    assert "<h3>Caveats</h3>" in (tmp_path / "runs/paper/report.html").read_text()
 
 
 def expanded(word, folder):

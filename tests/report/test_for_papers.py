@@ -39,7 +39,7 @@ def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
     page = (report / "report.html").read_text(encoding="utf-8")
     unfolded = re.sub(r"<details.*?</details>", "", page, flags=re.DOTALL)
     assert ">Supported" in unfolded
-    limit = "Measured after 40 steps of an-encoder-of-my-lecture-notes (0.43 M parameters). An early gain may fade"
+    limit = "Measured after 40 steps of an-encoder-of-my-lecture-notes (0.43 M parameters). A gain may fade"
     assert limit in " ".join(unfolded.split())
     summary = (report / "report.md").read_text(encoding="utf-8").partition("# Appendix")[0]
     assert "**Supported.**" in summary and limit in summary

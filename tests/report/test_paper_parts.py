@@ -102,6 +102,14 @@ def test_an_activation_whose_runs_all_failed_is_in_the_main_table_and_the_method
     assert "no verdict on 1 of 2 comparisons" in methods(results).to_markdown()
 
 
+def test_the_methods_name_an_activation_without_a_formula_and_each_change_to_the_architecture(tmp_path):
+    (tmp_path / "mine.py").write_text("def f(x):\n    return x.relu()\n")
+    run = fake_runs.pretrain(tmp_path, "relu", **SMALL)
+    run.info["recipe"]["model"] |= {"activation": {"name": f"{tmp_path}/mine.py:f"}, "mask_fraction": 0.3}
+    text = methods(compare_runs([run], "gelu")).to_markdown()
+    assert "f is defined by its source code." in text and "parameters; masked (share of tokens): 0.3)" in text
+
+
 def test_the_methods_give_the_denominator_and_degrees_that_ran(tmp_path):
     run = fake_runs.pretrain(tmp_path, "raf", **SMALL)
     run.info["recipe"]["model"]["activation"] |= {"version": "B", "degrees": [3, 2]}

@@ -127,7 +127,7 @@ def test_the_code_of_an_imported_run_runs_only_once_it_is_trusted(tmp_path):
     code = "from actbench.activations import Activation\nclass Own(Activation):\n    def compute(self, x): return x\n"
     run = pretrain(tmp_path / RUNS, f"{OWN}:Own", layers=1, copy_of_own=f"{code}open('ran', 'w').close()\n")
     Path("ran").unlink()
-    assert f"actbench runs trust {run.id}" in send(run.id).stderr
+    assert f"actbench runs trust {run.id} --runs {THERE}" in send(run.id).stderr
     for words in ("runs list", f"runs show {run.id}", "runs test --baseline Own", f"plot curves {run.id}"):
         command(*words.split(), "--runs", THERE)
     assert "actbench runs trust" in command("plot", "activations", THERE / run.id, check=2).stderr

@@ -99,7 +99,7 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
     assert max(map(len, lines)) <= 80
     assert "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported" in screen
     assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted Your runs beside ours" in screen
-    assert "and 20 steps of gpt-findings (0.43 M parameters). An early gain may fade" in screen
+    assert "and 20 steps of gpt-findings (0.43 M parameters). A gain may fade" in screen
     assert "PolyReLU−SwiGLU +0.030 [+0.019, +0.041]" in screen
     assert screen.count("RAF−GELU") == 1 and "RAF−GELU −0.002 [−0.013, +0.009]" in screen
     largest = next(each.models[-1] for each in our_evidence() if each.activation == "poly_relu")

@@ -100,7 +100,7 @@ def test_each_epoch_is_reported_until_the_run_no_longer_improves(encoder, tmp_pa
     selection, best = [row["selection"]["pearson"] for row in epochs(run)], run.summary["best_epoch"]
     assert selection[best - 1] == max(selection) == run.summary["selection"]
     assert run.summary["epochs"] == len(selection) == best + 1 == len(messages) - 1
-    assert re.search(r"epoch  1 of 20  loss \S+  pearson \S+  \d+ s left", messages[0])
+    assert re.search(r"epoch  1 of 20  loss \S+  selection \S+  \d+ s left", messages[0])
 
 
 def test_a_task_that_the_tokenizer_cannot_read_is_refused_before_training(encoder, tmp_path):

@@ -61,7 +61,7 @@ def test_cut_examples_and_tokens_are_counted_with_the_special_tokens(encoder):
         (
             38,
             128,
-            "truncated to 32 tokens, which drops 20.0% of the tokens (the longest has 40, and the model was pre-",
+            "truncated to 32 tokens, which drops 20.0% of the tokens (the longest has 40, and the pre-training",
         ),
     ],
 )

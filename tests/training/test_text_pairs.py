@@ -157,5 +157,5 @@ def test_fine_tuning_reads_as_many_tokens_as_the_recipe_says(parent, tmp_path):
     long_ones = [replace(example, text_a=" ".join([example.text_a] * 40)) for example in data.train]
     said = []
     tuned = finetuned(parent, tmp_path, said.append, data=replace(data, train=long_ones), keep_weights=True)
-    assert "truncated to 48 tokens" in " ".join(said) and "a finetuning.length of only 48" in " ".join(said)
+    assert "truncated to 48 tokens" in " ".join(said) and "finetuning.length: 48" in " ".join(said)
     assert load_any(tuned).encoder.length == 48 and parent.recipe.context_length == 32

@@ -99,7 +99,7 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     elif any(verdict.status == "fail" for verdict in verdicts) and looks_like_block(name, subject.options):
         verdicts.insert(1, Verdict("block", "fail", f"it has its own weight matrices: {AS_BLOCK}"))
     elif missing and only is None:
-        verdicts.append(Verdict("description", "note", f"no {' and no '.join(missing)}"))
+        verdicts.append(Verdict("description", "note", f"attributes that are not set: {', '.join(missing)}"))
     return verdicts
 
 

@@ -95,7 +95,8 @@ def main_table(results: Results) -> Table:
         columns.append(number("effective speed-up (95% CI)", "_speed_up"))
         notes.append(
             "The effective speed-up is the ratio of tokens that the baseline needs to reach the same loss, times the "
-            f"ratio of throughputs. Those come from alternating steps on {join(sorted(devices))}."
+            f"ratio of throughputs. Those come from alternating steps on {join(sorted(devices))}. The column "
+            "ms/step comes from the training runs, so it also varies with the machine's load."
         )
     title = "Mean validation loss in nats, with the best in bold, and its paired difference Δ from the baseline"
     return Table.of("main", title, columns, rows, notes)

@@ -153,8 +153,8 @@ def _pretraining(run: Run) -> Settings:
     recipe, length, epochs = run.recipe, tokens_per_parameter(run), epochs_of(run)
     return {
         **_model(run),
-        **_other_settings(recipe.batch),
-        **_other_settings(recipe.finetuning),
+        **other_settings(recipe.batch),
+        **other_settings(recipe.finetuning),
         "objective": "masked tokens, no next-sentence task" if recipe.model.family == "bert" else "next token",
         "corpus": _corpus(recipe.corpus),
         "held out (share of corpus)": recipe.validation.fraction,
@@ -189,13 +189,13 @@ def _model(run: Run) -> Settings:
         "parameters": millions(run.info["model"]["parameters"]),
         "tied embeddings": _in_words(model.tie_embeddings if isinstance(model, GptSection) else True),
         "initial sd of weights": float(f"{model.weight_std:.3g}"),
-        **_other_settings(model),
+        **other_settings(model),
         **({"norm placement": Default("pre")} if isinstance(model, GptSection) else {}),
-        **(_other_settings(moe) if moe else {}),
+        **(other_settings(moe) if moe else {}),
     }
 
 
-def _other_settings(section: Section) -> Settings:
+def other_settings(section: Section) -> Settings:
     """Returns the section's keys that are not in SHOWN_ELSEWHERE, as in {"pooling": "mean"}.
 
     Values that equal their default are wrapped in `Default`.

@@ -240,9 +240,8 @@ class Finetuning(Loop):
             values = coefficients_row(self.model, coefficient_grads)
             assert values is not None
             self.write({"step": self.step, "kind": "coefficients", **values})
-        metric = self.plan.data.task.headline
         epochs = self.plan.settings.epochs
-        score = float(scores[metric])
+        score = float(scores[self.plan.data.task.headline])
         if score > self.best_score:
             self.best_score = score
             self.best_epoch = self.epochs
@@ -252,7 +251,7 @@ class Finetuning(Loop):
             self.best_weights = {name: x for name, x in weights if not name.startswith("encoder.head.")}
         remaining = (time.perf_counter() - self.began) / self.epochs * (epochs - self.epochs)
         name = self.plan.run.id.removeprefix(f"{self.plan.parent.id}-")  # output of parallel --jobs interleaves
-        progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  {metric} {score:.2%}"
+        progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  selection {score:.2%}"
         log.info(f"  {name}  {progress}  {remaining:.0f} s left")
 
     @property
