@@ -233,6 +233,22 @@ def _is_activation(function: Any, width: int | None) -> bool:
         tensors = [*function.parameters(), *function.buffers()]
         if any(is_lazy(tensor) or tensor.ndim > 1 for tensor in tensors) or _matrices(function.modules()):
             return False
+    return _behaves_as_activation(function, width) or _would_with_other_coefficients(function, width)
+
+
+def _would_with_other_coefficients(function: Any, width: int | None) -> bool:
+    """A module's coefficients may be uninitialised memory: transformers leaves them so if a checkpoint lacks them."""
+    if not isinstance(function, nn.Module) or not list(function.parameters()):
+        return False
+    with contextlib.suppress(Exception):  # a module may be on the meta device, or refuse to be copied
+        copied = copy_on_cpu(function, torch.float64)
+        for tensor in copied.state_dict().values():
+            tensor.fill_(0.25)
+        return _behaves_as_activation(copied, width)
+    return False
+
+
+def _behaves_as_activation(function: Any, width: int | None) -> bool:
     x = torch.linspace(-9, 9, 2 * (width or PROBE_WIDTH), dtype=torch.float64, device="cpu").view(2, -1)
     changed = x.clone()
     changed[0, 0] = 20

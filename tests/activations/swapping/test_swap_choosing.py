@@ -10,6 +10,7 @@ from torch.nn import functional as F
 from transformers import AutoConfig, AutoModelForCausalLM
 
 import actbench
+from actbench.activations.swapping.slots import slot_at
 from support.faults import refusal
 from support.foreign_models import LLAMA, token_ids
 
@@ -54,6 +55,9 @@ def test_an_architecture_has_its_blocks_swapped_and_comes_back_after_saving(kind
 
     model.save_pretrained(tmp_path)
     loaded = AutoModelForCausalLM.from_pretrained(tmp_path)
+    for each in result.replaced:  # transformers leaves the old activation's coefficients uninitialised
+        for tensor in getattr(slot_at(loaded, each.name).get(), "state_dict", dict)().values():
+            tensor.fill_(torch.nan)
     assert "actbench.restore" in refusal(loaded, **batch)
     torch.testing.assert_close(actbench.restore(loaded, tmp_path)(**batch).logits, model(**batch).logits)
 
