@@ -80,7 +80,7 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
 
     again = command(*shlex.split(report["command"])[1:])
     assert "will take" not in again.stderr and "[1/" not in again.stderr and list(report["training_lines"]) == ["relu"]
-    assert "relu won with AdamW. To train it" in again.stdout
+    assert "relu won with Muon. To train it" in again.stdout
     assert '\n  actbench.swap(model, "relu", from_scratch=True, plain_blocks=True)\n' in again.stdout
 
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
